@@ -154,7 +154,7 @@ type App struct {
 	Failed    *AppFailure `json:"failed,omitempty"` // of the last work
 	Warnings  []string    `json:"warnings,omitempty"`
 
-	// Settings has the choices that are in force for its address and its automatic failover, also while it is stopped.
+	// Settings has the choices that are in force for its address, its copies and its automatic failover, also while it is stopped.
 	Settings *AppSpec `json:"settings,omitempty"`
 
 	AutoFailover *AutoFailover `json:"auto_failover,omitempty"`         // null = it waits for a person or the fence device

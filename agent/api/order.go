@@ -111,6 +111,8 @@ type Done struct {
 	Text string `json:"text"`           // what was done, and what follows
 	Next string `json:"next,omitempty"` // what the owner may type now, after VerbLeave
 	Term uint64 `json:"term"`           // the newest term before the order
+	// Unchanged means that all was as the order asks already. Release 8 never sets it.
+	Unchanged bool `json:"unchanged,omitempty"`
 	// Plan is set for VerbSwitchover and VerbRecover.
 	Plan *Plan `json:"plan,omitempty"`
 	// Verified is set for VerbVerify, by node.

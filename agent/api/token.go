@@ -26,6 +26,9 @@ type Tokens struct {
 	Tokens []Token `json:"tokens"`
 }
 
+// TokenRevoked is the [Token.State] of a token that was revoked.
+const TokenRevoked = "revoked"
+
 // Token describes one token. Its secret is not stored anywhere.
 type Token struct {
 	ID      string    `json:"id"`

@@ -25,7 +25,8 @@ type Kubernetes interface {
 	LostHosts(ctx context.Context) ([]string, error)
 	// MarkOutOfService marks the Node of a host as out of service, so that Kubernetes frees its pods and volumes. If no
 	// Node has the host's name, the Node with the address addr is taken. It refuses while the host answers.
-	MarkOutOfService(ctx context.Context, host, addr, why string) error
+	// already means that the Node had the mark.
+	MarkOutOfService(ctx context.Context, host, addr, why string) (already bool, err error)
 	// LostHostAnswers reports whether a host whose Node is marked as lost answers at that Node's address.
 	LostHostAnswers(ctx context.Context, host string) bool
 	// UnmarkLost removes the mark "lost" from the Node of a host that is back.
@@ -201,10 +202,10 @@ func (k *kubeCluster) LostHosts(ctx context.Context) ([]string, error) {
 // MarkOutOfService marks a host's Node as out of service, so that Kubernetes frees its pods and volumes. It finds the
 // Node by the host's name, or else by the address addr. It refuses while the host answers, because two pods could then
 // write the same data.
-func (k *kubeCluster) MarkOutOfService(ctx context.Context, host, addr, why string) error {
+func (k *kubeCluster) MarkOutOfService(ctx context.Context, host, addr, why string) (already bool, err error) {
 	client, err := k.api.connect(cachedClient)
 	if err != nil {
-		return err
+		return false, err
 	}
 	names, _ := k.nodeNames(ctx, client, host) // after an error, the host's own name is used
 	nodes, err := client.NodeList(ctx)
@@ -214,14 +215,14 @@ func (k *kubeCluster) MarkOutOfService(ctx context.Context, host, addr, why stri
 	}
 	switch {
 	case err != nil:
-		return err
+		return false, err
 	case i < 0:
-		return fmt.Errorf("Kubernetes has no Node of %[1]s: `kubectl get nodes` lists them. If it was deleted while a volume still waits for it, "+
+		return false, fmt.Errorf("Kubernetes has no Node of %[1]s: `kubectl get nodes` lists them. If it was deleted while a volume still waits for it, "+
 			"type `echo '{\"apiVersion\":\"v1\",\"kind\":\"Node\",\"metadata\":{\"name\":%[2]q}}' | kubectl create -f -` and try again", host, names[host])
 	case kubeletAnswers(ctx, nodes[i].Address):
-		return fmt.Errorf("%s is on, since it answers at %s: if only its agent has stopped, type `sudo systemctl restart relevo` there; otherwise switch it off first, or two could write the same data", host, nodes[i].Address)
+		return false, fmt.Errorf("%s is on, since it answers at %s: if only its agent has stopped, type `sudo systemctl restart relevo` there; otherwise switch it off first, or two could write the same data", host, nodes[i].Address)
 	}
-	return client.MarkOff(ctx, nodes[i].Name, host, why)
+	return nodes[i].Off && !nodes[i].FenceTaint, client.MarkOff(ctx, nodes[i].Name, host, why)
 }
 
 // kubeletAnswers reports whether the host at addr is on, by connecting to the kubelet's port. A refused connection

@@ -42,7 +42,9 @@ func (m *Manager) Leave(ctx context.Context, o api.Order) (api.Done, error) {
 	m.departure.busy <- struct{}{}
 	defer func() { <-m.departure.busy }()
 	if m.departure.done != nil {
-		return *m.departure.done, nil
+		again := *m.departure.done
+		again.Unchanged = true
+		return again, nil
 	}
 	d, heard, stays, err := m.leave(ctx, o)
 	if err != nil {

@@ -25,8 +25,6 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 	switch {
 	case !inPool && !enrolled:
 		return d, fmt.Errorf("%s is no member: `relevo members` shows who is", o.To)
-	case m.cluster.Roster().WasRemoved(o.To):
-		return d, fmt.Errorf("%s was removed already", o.To)
 	case alive && !o.Force && isMaster:
 		return d, fmt.Errorf("%s is the master, and it is alive: `relevo switchover` hands over without loss as soon as a standby is ready, then remove it. If the host was lost or stolen, --force removes it at once: a standby takes over when its lease has run out, with the data that was copied by then", o.To)
 	case o.To == m.node:

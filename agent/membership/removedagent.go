@@ -160,7 +160,7 @@ func (a *RemovedAgent) Alive(context.Context) error { return nil }
 // Do refuses every order but `relevo leave`, which has nothing left to do.
 func (a *RemovedAgent) Do(_ context.Context, o api.Order) (api.Done, error) {
 	if o.Verb == api.VerbLeave && !o.DryRun {
-		return api.Done{Text: a.Text(a.id.Cluster()) + ": there is nothing left to leave"}, nil
+		return api.Done{Text: a.Text(a.id.Cluster()) + ": there is nothing left to leave", Unchanged: true}, nil
 	}
 	return api.Done{}, a.refusal()
 }

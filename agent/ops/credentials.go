@@ -157,8 +157,14 @@ type revokeRequest struct {
 	By     string `json:"by"`
 }
 
-// AccessRevoke has the arbiter revoke the credential with the given name.
+// AccessRevoke has the arbiter revoke the credential with the given name. A revoked credential leaves no trace, so
+// the answer to a repeat is also that to a mistyped name.
 func (h *Handler) AccessRevoke(ctx context.Context, name string) (api.Done, error) {
+	list, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathListCredentials, cluster.Empty{}, h.handleListCredentials)
+	if err == nil && !slices.ContainsFunc(list.Access, func(a api.Access) bool { return a.Name == name }) {
+		text := fmt.Sprintf("there is no access called %.70q: `relevo access list` shows those that are still valid", name)
+		return api.Done{Text: text, Term: h.cluster.Term.Load(), Unchanged: true}, nil
+	}
 	request := revokeRequest{Revoke: name, By: h.sender(ctx)}
 	if _, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathRevokeCredential, request, h.handleRevokeCredential); err != nil {
 		return api.Done{}, fmt.Errorf("revoke the access %s: %w", name, err)

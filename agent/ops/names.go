@@ -24,9 +24,6 @@ func (h *Handler) validateTarget(request api.Order, state quorum.State) error {
 	case api.VerbSwitchover, api.VerbStepDown, api.VerbFailover:
 		return unknownHostError(request.To, h.cluster.Standbys(cluster.View{Holder: state.Holder, Released: state.Released}))
 	case api.VerbRemove:
-		if h.cluster.Roster().WasRemoved(request.To) {
-			return fmt.Errorf("%s was removed already", request.To)
-		}
 		var names []string
 		for _, m := range state.Trust.Members {
 			names = append(names, m.Node)

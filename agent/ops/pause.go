@@ -27,5 +27,9 @@ func (h *Handler) resume(ctx context.Context, request api.Order, done api.Done) 
 // acknowledge keeps the failovers so far from counting against max_failovers.
 func (h *Handler) acknowledge(ctx context.Context, _ api.Order, done api.Done) (api.Done, error) {
 	done.Text = fmt.Sprintf("the failovers up to term %d no longer count", done.Term)
+	if h.cluster.Quorum.State().Ack == done.Term {
+		done.Unchanged = true
+		return done, nil
+	}
 	return done, h.cluster.Quorum.Apply(ctx, quorum.Acknowledge(done.Term))
 }

@@ -16,6 +16,29 @@ import (
 func (h *Handler) Do(ctx context.Context, request api.Order) (api.Done, error) {
 	request.By += "@" + h.node
 	h.log.Warn("order", "verb", string(request.Verb), "to", request.To, "force", request.Force, "by", request.By, "why", request.Why)
+	done, isRepeat := h.fulfilled(ctx, request)
+	if !isRepeat {
+		var err error
+		if done, err = h.route(ctx, request); err != nil {
+			repeated, isRepeat := h.fulfilledAfterFailure(ctx, request)
+			if !isRepeat {
+				return done, err
+			}
+			done = repeated
+		}
+	}
+	if request.Verb == api.VerbPause { // also after a repeat: the first request may have been interrupted here
+		for _, hook := range h.afterPause {
+			if err := hook(ctx); err != nil {
+				return done, err
+			}
+		}
+	}
+	return done, nil
+}
+
+// route has a request carried out where its action says.
+func (h *Handler) route(ctx context.Context, request api.Order) (api.Done, error) {
 	switch action := h.actions[request.Verb]; action.On {
 	case api.OnThisHost:
 		return action.Do(ctx, request, api.Done{})
@@ -44,13 +67,9 @@ func (h *Handler) forwardToArbiter(ctx context.Context, request api.Order) (api.
 	}
 	switch request.Verb {
 	case api.VerbAcknowledge: // each candidate keeps its own losses
-		done.Text += h.losses.AcknowledgeAll(ctx)
-	case api.VerbPause:
-		for _, hook := range h.afterPause {
-			if err := hook(ctx); err != nil {
-				return done, err
-			}
-		}
+		clauses := h.losses.AcknowledgeAll(ctx)
+		done.Text += clauses
+		done.Unchanged = done.Unchanged && clauses == ""
 	case api.VerbFailover:
 		if !request.DryRun {
 			h.followFailover(manualFailover{request: request, term: done.Term, arbiter: h.cluster.Quorum.Leader()})
@@ -104,6 +123,9 @@ func (h *Handler) execute(ctx context.Context, from string, request api.Order) (
 		return api.Done{}, err
 	}
 	state := h.cluster.Quorum.State()
+	if request.Verb == api.VerbRemove && wasRemoved(state.Trust, request.To) {
+		return h.removeAgain(request, state)
+	}
 	done := api.Done{Term: state.Term}
 	if err := h.validateTarget(request, state); err != nil {
 		if request.DryRun {

@@ -55,7 +55,7 @@ func (b box) relevo(stdin string, args ...string) (string, error) {
 		text, err := Invite(b.t.Context(), f.Paths, flags.Arg(0), Agent{})
 		return string(text), err
 	case "join":
-		err = j.Run(b.t.Context(), f.Paths, flags.Args(), strings.NewReader(stdin))
+		_, err = j.Run(b.t.Context(), f.Paths, flags.Args(), strings.NewReader(stdin))
 	}
 	return out.String(), err
 }

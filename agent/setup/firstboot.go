@@ -65,7 +65,8 @@ func NewFirstBoot(path string, journal io.Writer) *FirstBoot {
 			if err := j.take(file.flags); err != nil {
 				return err
 			}
-			return j.Run(ctx, paths, []string{"-"}, strings.NewReader(file.secret))
+			_, err := j.Run(ctx, paths, []string{"-"}, strings.NewReader(file.secret))
+			return err
 		},
 		start: func(ctx context.Context) error {
 			return systemctl(ctx, "start", "--no-block", "relevo.service") // it waits for the unit that runs this

@@ -34,6 +34,9 @@ type Init struct {
 	Another                bool // create a cluster even if there is one on this network
 	Force                  bool // restore a backup even if a check of this host fails
 
+	// NoToken leaves out the first token, which would end up in a script's log.
+	NoToken bool
+
 	In      *bufio.Reader // nil = there is no terminal to ask on
 	Out     io.Writer
 	backend string          // mDNS backend for the search; "" = no search

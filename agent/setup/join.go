@@ -50,35 +50,36 @@ func NewJoin() Join {
 	return Join{Wait: 20 * time.Second, find: findMembers, look: host.DetectKubernetes, lacks: lackingHere, host: newLocalHost(), k3s: newK3sFiles()}
 }
 
-// Run joins with args: the words of a token, the name of a file, or - for stdin.
-func (j Join) Run(ctx context.Context, f Paths, args []string, stdin io.Reader) error {
+// Run joins with args: the words of a token, the name of a file, or - for stdin. It reports whether it has changed
+// something, which on a member it normally does not.
+func (j Join) Run(ctx context.Context, f Paths, args []string, stdin io.Reader) (changed bool, err error) {
 	j.k3s.in, j.k3s.yes = j.In, j.Yes
 	p, err := f.resolve()
 	if err != nil {
-		return err
+		return false, err
 	}
 	if err := checkIPv4(p, host.SurveyNetwork); err != nil && !j.atBoot { // at boot DHCP may be slower
-		return fmt.Errorf("nothing was changed: %w", err)
+		return false, fmt.Errorf("nothing was changed: %w", err)
 	}
 	from := args[0]
 	text := strings.Join(args, " ")
 	if !peer.LooksLikeToken(text) {
 		if len(args) > 1 {
-			return fmt.Errorf("%q is not a token: give one token or one file", text)
+			return false, fmt.Errorf("%q is not a token: give one token or one file", text)
 		}
 		b, err := readInvitation(stdin, from)
 		if errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%q is neither a file nor a complete token, which has %d letters and digits: `relevo token create` on a member prints one", from, peer.TokenLetters)
+			return false, fmt.Errorf("%q is neither a file nor a complete token, which has %d letters and digits: `relevo token create` on a member prints one", from, peer.TokenLetters)
 		}
 		if err != nil {
-			return err
+			return false, err
 		}
 		file, err := readJoinFile(b)
 		if err == nil {
 			err = j.take(file.flags)
 		}
 		if err != nil {
-			return fmt.Errorf("read %s: %w", map[bool]string{true: "the standard input", false: from}[from == "-"], err)
+			return false, fmt.Errorf("read %s: %w", map[bool]string{true: "the standard input", false: from}[from == "-"], err)
 		}
 		if text = file.secret; !peer.LooksLikeToken(text) {
 			return j.byInvitation(ctx, p, []byte(text), from)
@@ -86,38 +87,38 @@ func (j Join) Run(ctx context.Context, f Paths, args []string, stdin io.Reader) 
 	}
 	t, err := peer.ParseToken(text)
 	if err != nil {
-		return err
+		return false, err
 	}
 	if id := p.membershipFor(t); id != nil && (j.Node == "" || j.Node == id.Node()) {
 		return j.byTokenAgain(ctx, p, t, id)
 	}
 	if j.Leave {
 		if err := j.host.checkNotMaster(ctx, p); err != nil {
-			return err
+			return false, err
 		}
 	}
-	return j.byToken(ctx, j.Out, p, t)
+	return true, j.byToken(ctx, j.Out, p, t)
 }
 
 // byInvitation accepts an invitation that was read from a file, or from the standard input (-).
-func (j Join) byInvitation(ctx context.Context, p *target, text []byte, from string) error {
+func (j Join) byInvitation(ctx context.Context, p *target, text []byte, from string) (changed bool, err error) {
 	if j.Candidate {
-		return errors.New("with an invitation this host asks no member, so it does not learn what a candidate runs: use a token, or leave --candidate out")
+		return false, errors.New("with an invitation this host asks no member, so it does not learn what a candidate runs: use a token, or leave --candidate out")
 	}
 	if id := p.membershipFrom(text); id != nil {
 		j.sayMember(id)
-		return nil
+		return false, nil
 	}
 	if j.Leave {
 		if err := j.host.checkNotMaster(ctx, p); err != nil {
-			return err
+			return false, err
 		}
 		if err := j.leaveForInvitation(ctx, j.Out, p, text); err != nil {
-			return err
+			return false, err
 		}
 	}
 	if err := p.byInvitation(j.Out, text); err != nil {
-		return err
+		return false, err
 	}
 	if !j.atBoot {
 		fmt.Fprintf(j.Out, "\nNext:\n  1. %s\n", startSteps)
@@ -125,7 +126,7 @@ func (j Join) byInvitation(ctx context.Context, p *target, text []byte, from str
 	if from != "-" {
 		fmt.Fprintf(j.Out, "  2. Delete %s: it is a secret, and no longer needed.\n", from)
 	}
-	return nil
+	return true, nil
 }
 
 // byToken asks the members to accept this host, and writes its keys and configuration.
@@ -177,6 +178,13 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 			p.lacks = j.lacks(ctx, in.Candidacy.Units)
 		}
 	}
+	j.k3s.out = out
+	if p.told != nil {
+		j.k3s.master = p.told.K3s
+	}
+	if err := j.k3s.propose(found, p.vip(found), host.SurveyNetwork); err != nil {
+		return fmt.Errorf("this host has not joined yet: %w", err)
+	}
 	p.port = portOfMembers(in.Peers)
 	p.ttl = in.LeaseTTL
 	if err := p.writeConfig(in.Cluster(), node); err != nil {
@@ -197,14 +205,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 	}
 	fmt.Fprintf(out, "  configuration  %s (%s)\n", p.Config, p.configState())
 	p.warnOfMemory(out, Here)
-	if j.k3s.out = out; p.told != nil {
-		j.k3s.master = p.told.K3s
-	}
-	err = j.k3s.propose(found, p.vip(found), host.SurveyNetwork)
-	if err == nil {
-		err = j.k3s.carryOut(ctx)
-	}
-	if err != nil { // the host is a member all the same, so start the agent
+	if err := j.k3s.carryOut(ctx); err != nil { // the host is a member all the same, so start the agent
 		fmt.Fprintf(out, "%s.\n", sanitize.Printable(err.Error()))
 	}
 	if !j.NoStart && SystemdRuns() {
@@ -213,7 +214,10 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 		}
 		fmt.Fprintf(out, "  agent          started, now and at every boot\n\n")
 		s := p.awaitAgent(ctx, out)
-		j.FollowVIP(ctx, kubeadm.Dir, s, func(ctx context.Context) error { return systemctl(ctx, "restart", kubeadm.KubeletUnit) })
+		restart := func(ctx context.Context) error { return systemctl(ctx, "restart", kubeadm.KubeletUnit) }
+		if err := j.FollowVIP(ctx, kubeadm.Dir, s, restart); err != nil {
+			return fmt.Errorf("this host is a member now, and its kubelet was left as it is: %w", err)
+		}
 		fmt.Fprint(out, p.nextSteps(true))
 		return nil
 	}

@@ -52,7 +52,11 @@ func (k *k3sFiles) propose(found detect.Found, vip netip.Addr, survey func(strin
 		k.unit = found.Units[0]
 	}
 	k.runs = found.Unit
-	plan, err := k3s.Separate(k.root, k.unit, found.Server, k.wishes(found, vip, survey)...)
+	wishes, err := k.wishes(found, vip, survey)
+	if err != nil {
+		return err
+	}
+	plan, err := k3s.Separate(k.root, k.unit, found.Server, wishes...)
 	if err != nil {
 		k.say("k3s's files are not changed: %s.", sanitize.Printable(err.Error()))
 		if vip.IsValid() && found.Server != nil {
@@ -92,33 +96,36 @@ func (k *k3sFiles) propose(found detect.Found, vip netip.Addr, survey func(strin
 
 // wishes returns the settings that k3s needs. They include this host's own address if that is
 // fixed.
-func (k *k3sFiles) wishes(found detect.Found, vip netip.Addr, survey func(string) (detect.Network, error)) (out []k3s.FlagValue) {
+func (k *k3sFiles) wishes(found detect.Found, vip netip.Addr, survey func(string) (detect.Network, error)) ([]k3s.FlagValue, error) {
 	if !vip.IsValid() || found.Server == nil {
-		return nil
+		return nil, nil
 	}
-	out = []k3s.FlagValue{{Flag: "tls-san", Value: vip.String()}, {Flag: "advertise-address", Value: vip.String()}}
+	out := []k3s.FlagValue{{Flag: "tls-san", Value: vip.String()}, {Flag: "advertise-address", Value: vip.String()}}
 	out = append(out, found.Server.MissingSharedFlags(k.master)...)
 	isSet := len(found.Server.All("node-ip")) > 0 && (found.Agent == nil || len(found.Agent.All("node-ip")) > 0)
 	n, err := survey("")
 	n, _ = n.Of(vip)
-	switch {
-	case isSet || err != nil || !n.Own.IsValid() || n.Own.Addr() == vip:
-	case n.InDHCP(n.Own.Addr()) && !k.reserved(n.Own.Addr()):
-		k.say("k3s may use the virtual IP, %s, as this host's own address. To prevent that, reserve %s for this\nhost in the router, and write `node-ip: %[2]s` into %s.", vip, n.Own.Addr(), k3s.ConfigFile)
-	default:
-		out = append(out, k3s.FlagValue{Flag: "node-ip", Value: n.Own.Addr().String()})
+	if isSet || err != nil || !n.Own.IsValid() || n.Own.Addr() == vip {
+		return out, nil
 	}
-	return out
+	isFixed := !n.InDHCP(n.Own.Addr())
+	if !isFixed {
+		if isFixed, err = k.reserved(n.Own.Addr()); err != nil {
+			return nil, err
+		}
+	}
+	if !isFixed {
+		k.say("k3s may use the virtual IP, %s, as this host's own address. To prevent that, reserve %s for this\nhost in the router, and write `node-ip: %[2]s` into %s.", vip, n.Own.Addr(), k3s.ConfigFile)
+		return out, nil
+	}
+	return append(out, k3s.FlagValue{Flag: "node-ip", Value: n.Own.Addr().String()}), nil
 }
 
 // reserved asks whether the DHCP server always gives this host the same address. If the address
 // changed, k3s would not start with the old one as node-ip.
-func (k *k3sFiles) reserved(own netip.Addr) bool {
-	if k.in == nil {
-		return false
-	}
+func (k *k3sFiles) reserved(own netip.Addr) (bool, error) {
 	reply, err := ask(k.in, k.out, fmt.Sprintf("Does the router always give %s to this host", own), "no", yesOrNo)
-	return err == nil && isYes(reply)
+	return isYes(reply), err
 }
 
 // carryOut writes the accepted changes. It does not restart k3s.

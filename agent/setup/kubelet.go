@@ -2,6 +2,7 @@ package setup
 
 import (
 	"context"
+	"errors"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/kubeadm/endpoint"
@@ -9,14 +10,15 @@ import (
 )
 
 // FollowVIP offers to give the virtual IP to the kubelet of this host, if it knows only one master's own address.
-func (e Dialogue) FollowVIP(ctx context.Context, dir string, s api.Status, restart func(ctx context.Context) error) {
+// It prints failures, and returns only [ErrNoAnswer].
+func (e Dialogue) FollowVIP(ctx context.Context, dir string, s api.Status, restart func(ctx context.Context) error) error {
 	at := endpoint.VIPOf(s)
 	if !at.IsValid() {
-		return
+		return nil
 	}
 	k, err := endpoint.OwnKubelet(ctx, dir, at)
 	if k == nil && err == nil {
-		return
+		return nil
 	}
 	want := "https://" + at.Addr().String() + ":6443"
 	if err == nil {
@@ -26,6 +28,10 @@ func (e Dialogue) FollowVIP(ctx context.Context, dir string, s api.Status, resta
 	if err != nil {
 		e.Say("The kubelet was not moved to the virtual IP: %s.\nAfter `sudo relevo kubernetes endpoint move` on the master, run this here:\n\n  %s\n", sanitize.Printable(err.Error()), endpoint.KubeletCommand(want))
 	}
+	if errors.Is(err, ErrNoAnswer) {
+		return err
+	}
+	return nil
 }
 
 func (e Dialogue) moveKubelet(ctx context.Context, k *endpoint.Kubelet, restart func(ctx context.Context) error) error {

@@ -237,7 +237,7 @@ func TestMasterLeavesNothing(t *testing.T) {
 				}
 				return untold
 			}}}
-		err := j.Run(t.Context(), Paths{Config: shed.path("etc/relevo.yaml"), PKI: shed.path("etc/pki"), Gossip: shed.path("etc/gossip.key"), Data: shed.path("lib")}, []string{tok.String()}, nil)
+		_, err := j.Run(t.Context(), Paths{Config: shed.path("etc/relevo.yaml"), PKI: shed.path("etc/pki"), Gossip: shed.path("etc/gossip.key"), Data: shed.path("lib")}, []string{tok.String()}, nil)
 		return out.String(), err
 	}
 	refused := func(want string) {

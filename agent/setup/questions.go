@@ -11,6 +11,9 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
+// ErrNoAnswer means that Ctrl-C, a signal or the end of the input has cut a question short. The command has to end.
+var ErrNoAnswer = errors.New("no answer")
+
 // ask prints a question and returns the first answer that check accepts. An empty answer means
 // the proposal, and so does in == nil: there is no terminal to ask on.
 func ask(in *bufio.Reader, out io.Writer, text, proposal string, check func(string) error) (string, error) {
@@ -18,12 +21,11 @@ func ask(in *bufio.Reader, out io.Writer, text, proposal string, check func(stri
 		return proposal, check(proposal)
 	}
 	for range 5 {
-		fmt.Fprintf(out, "%s [%s]: ", text, proposal)
-		line, err := in.ReadString('\n')
-		if err != nil && line == "" {
-			return "", fmt.Errorf("no answer: %w; with --yes no questions are asked", err)
+		line, err := Dialogue{In: in, Out: out}.Prompt(fmt.Sprintf("%s [%s]", text, proposal))
+		if err != nil {
+			return "", err
 		}
-		answer := cmp.Or(strings.TrimSpace(line), proposal)
+		answer := cmp.Or(line, proposal)
 		err = check(answer)
 		if err == nil {
 			return answer, nil
@@ -52,6 +54,18 @@ type Dialogue struct {
 // Say prints a line.
 func (e Dialogue) Say(format string, args ...any) { fmt.Fprintf(e.Out, format+"\n", args...) }
 
+// Prompt prints a question, and returns the line that is typed, without the space around it. Every answer is read
+// here. In must not be nil.
+func (e Dialogue) Prompt(question string) (string, error) {
+	fmt.Fprintf(e.Out, "%s: ", question)
+	line, err := e.In.ReadString('\n')
+	if err != nil { // A line without its Enter is no answer either.
+		fmt.Fprintln(e.Out)
+		return "", fmt.Errorf("%w (%w): run the command again; with --yes no questions are asked", ErrNoAnswer, err)
+	}
+	return strings.TrimSpace(line), nil
+}
+
 // Agreed asks a question to which yes is the proposal.
 func (e Dialogue) Agreed(question string) (bool, error) { return e.confirm(question, "yes") }
 
@@ -63,7 +77,7 @@ func (e Dialogue) confirm(question, proposal string) (bool, error) {
 		return true, nil
 	}
 	if e.In == nil {
-		return false, errors.New("nothing was changed, since there is no terminal to ask on: add --yes")
+		return false, errors.New("nothing was changed, since there is no terminal to ask on, or the output is for a script: add --yes")
 	}
 	reply, err := ask(e.In, e.Out, question, proposal, yesOrNo)
 	return err == nil && isYes(reply), err

@@ -60,41 +60,41 @@ func (p *target) membershipFrom(invitation []byte) *peer.Identity {
 
 // byTokenAgain joins a host that is a member of the token's cluster, according to its files. It asks the members all
 // the same: the token may be meant to replace its key, or the host may have missed its removal.
-func (j Join) byTokenAgain(ctx context.Context, p *target, t peer.Token, id *peer.Identity) error {
+func (j Join) byTokenAgain(ctx context.Context, p *target, t peer.Token, id *peer.Identity) (changed bool, err error) {
 	j.Leave = false // there is no other cluster to leave
 	joinErr := j.byToken(ctx, j.Out, p, t)
 	unanswered := errors.Is(joinErr, peer.ErrNobody) || errors.Is(joinErr, peer.ErrImpostor)
 	if !unanswered && !errors.As(joinErr, new(*peer.JoinError)) {
-		return joinErr
+		return true, joinErr
 	}
-	status, err := j.statusOfMember(ctx, p)
+	status, started, err := j.statusOfMember(ctx, p)
 	if err != nil {
-		return err
+		return false, err
 	}
 	if isShutOut(status) || unanswered && !status.Quorum.HaveQuorum {
-		return joinErr
+		return false, joinErr
 	}
 	if err := peer.RemoveJoinKey(p.PKI); err != nil {
-		return fmt.Errorf("remove the unused key of this attempt: %w", err)
+		return false, fmt.Errorf("remove the unused key of this attempt: %w", err)
 	}
 	j.sayMember(id)
-	return nil
+	return started, nil
 }
 
 // statusOfMember returns the agent's status, which is empty if the agent does not respond. It starts an agent that
 // is not running, since the first join may have been interrupted before that step.
-func (j Join) statusOfMember(ctx context.Context, p *target) (api.Status, error) {
+func (j Join) statusOfMember(ctx context.Context, p *target) (status api.Status, started bool, err error) {
 	c := api.NewClient(p.existing.Socket)
 	defer c.Close()
-	status, err := c.Status(ctx)
+	status, err = c.Status(ctx)
 	if !errors.Is(err, api.ErrNotRunning) || j.NoStart || p.Config != config.DefaultPath || !SystemdRuns() {
-		return status, nil
+		return status, false, nil
 	}
 	if err := StartAgent(ctx); err != nil {
-		return status, err
+		return status, false, err
 	}
 	j.Say("The agent was not running, and was started.")
-	return p.awaitAgent(ctx, j.Out), nil
+	return p.awaitAgent(ctx, j.Out), true, nil
 }
 
 // isShutOut reports whether an agent knows that the other members do not accept it.

@@ -42,7 +42,22 @@ type Rename struct {
 // NewRename returns a Rename with the parts of this host.
 func NewRename() Rename { return Rename{host: newLocalHost()} }
 
-// Run gives this host the name.
+// Repeated reports whether this host has the name already, and says so.
+func (r Rename) Repeated(out io.Writer, at Paths, name string) bool {
+	p, err := at.resolve()
+	if err != nil { // Run reports it
+		return false
+	}
+	if id, err := peer.Load(p.PKI); err != nil || id.Node() != name || p.existing == nil || p.existing.Node != name {
+		return false
+	}
+	fmt.Fprintf(out, "This host is called %s already. Nothing was changed.\n"+
+		"If an earlier `relevo rename` was interrupted, run `sudo systemctl start relevo`. "+
+		"If `relevo members` still shows the old name then, remove it with `relevo remove`.\n", name)
+	return true
+}
+
+// Run gives this host the name, unless [Rename.Repeated] finds that it has it.
 func (r Rename) Run(ctx context.Context, out io.Writer, at Paths, name string) error {
 	p, err := at.resolve()
 	if err != nil {
@@ -60,9 +75,6 @@ func (r Rename) Run(ctx context.Context, out io.Writer, at Paths, name string) e
 	}
 	was := id.Node()
 	if was == name {
-		if p.existing.Node == name {
-			return fmt.Errorf("this host is called %s already; if an earlier `relevo rename` was interrupted, run `sudo systemctl start relevo`; if `relevo members` still shows the old name then, remove it with `relevo remove`", name)
-		}
 		// An earlier run was interrupted after it had written the new keys.
 		return r.finish(ctx, out, p, p.existing.Node, name)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -87,7 +88,10 @@ func TestRename(t *testing.T) {
 		}
 	}
 	refused("N 2", "name")
-	refused("n2", "is called n2 already")
+	paths := Paths{Config: b.path("etc/relevo.yaml")}
+	if !(Rename{}).Repeated(io.Discard, paths, "n2") || (Rename{}).Repeated(io.Discard, paths, "kitchen") {
+		t.Error("only a rename to n2 is a repeat")
+	}
 	objection = func() error { return errors.New("this host has data") }
 	refused("kitchen", "nothing was changed, since this host has data")
 	objection = nil

@@ -29,6 +29,20 @@ func (f *Init) Welcome(ctx context.Context, a Agent, show func(api.Status) strin
 		return fmt.Errorf("the cluster was created, but its agent does not answer: %w; `journalctl -u relevo -n 50` shows why", err)
 	}
 	fmt.Fprint(f.Out, show(s))
+	if !f.NoToken {
+		if err := f.sayJoinCommand(ctx, a); err != nil {
+			return err
+		}
+	}
+	if f.backend != "" {
+		wait.For(ctx, f.again)
+	}
+	f.warnOfSecond(neighboursNow(), s.ClusterID)
+	return nil
+}
+
+// sayJoinCommand creates a token, and prints how the other hosts use it.
+func (f *Init) sayJoinCommand(ctx context.Context, a Agent) error {
 	done, err := a.order(ctx, api.Order{Verb: api.VerbTokenCreate, Token: &api.TokenSpec{Uses: welcomeHosts, TTL: time.Hour.Seconds()}})
 	if err != nil {
 		return fmt.Errorf("the cluster was created, but there is no token for the other hosts yet: %w; `sudo relevo token create` creates one", err)
@@ -40,10 +54,6 @@ func (f *Init) Welcome(ctx context.Context, a Agent, show func(api.Status) strin
 	if f.deploys {
 		f.Say("\nThen run this once, on any of them:\n\n  sudo relevo deploy k3s")
 	}
-	if f.backend != "" {
-		wait.For(ctx, f.again)
-	}
-	f.warnOfSecond(neighboursNow(), s.ClusterID)
 	return nil
 }
 

@@ -35,7 +35,9 @@ func TestApps(t *testing.T) {
 			t.Errorf("without the password: %v", err)
 		}
 		n4.waitPrints(t, "avahi-resolve -4n notes.local", hosts.VIP)
-		n4.types(t, "app install notes -y", 1, "notes is installed")
+		n4.changesNothing(t, "app install notes --on n2 --copy-on n3 --set-file GREETING=/root/greeting")
+		n4.types(t, "app install notes -y --set GREETING=other", 1, "notes is installed")
+		n4.changesNothing(t, "app update notes")
 		n4.types(t, "app update notes -y", 0, "nothing is to do")
 	})
 	c.run("a copy is made when data has changed", func(t *testing.T) {
@@ -51,7 +53,9 @@ func TestApps(t *testing.T) {
 	c.nodes[0].waitPrints(t, "curl -s 127.0.0.1:7948/metrics", `relevo_app_copy_age_seconds{`)
 	c.run("stop, start and move", func(t *testing.T) {
 		n4.types(t, "app stop notes", 0, "notes is stopped")
+		n4.changesNothing(t, "app stop notes")
 		n4.types(t, "app start notes", 0, "runs on n2")
+		n4.changesNothing(t, "app start notes")
 		n2.writeNote(t, "second")
 		n4.types(t, "app move notes -y", 0, "runs on n3")
 		guest.reads(t, "second", "second")
@@ -119,11 +123,13 @@ func TestApps(t *testing.T) {
 	c.run("remove keeps the data, and purge asks", func(t *testing.T) {
 		n3.writeNote(t, "last")
 		n4.types(t, "app remove notes -y", 0, "Its data stays in "+notesData+" on n3")
+		n4.changesNothing(t, "app remove notes")
 		n2.waitPrints(t, "cat /var/lib/relevo-apps/notes/copies/[0-9]*/data/www/last", "last")
 		n4.types(t, "app install notes -y", 0, "runs on n3")
 		guest.reads(t, "third", "third")
 		n4.types(t, "app remove notes --purge", 1, "--yes")
 		n4.types(t, "app remove notes --purge -y", 0, "not installed any more")
+		n4.changesNothing(t, "app remove notes --purge")
 		for _, n := range c.nodes {
 			n.must(t, "test ! -e /var/lib/relevo-apps/notes")
 		}
@@ -163,5 +169,6 @@ func TestApps(t *testing.T) {
 		n2.waitPrints(t, "cd /var/lib/relevo-apps/mosquitto; test ! -e data && ls -d aside-* copies/1", "aside-")
 		n4.waitPrints(t, "relevo app move mosquitto --to n2 --dry-run", "Runs on")
 		n4.types(t, "app move mosquitto --to n2 -y", 0, "runs on n2")
+		n4.changesNothing(t, "app move mosquitto --to n2")
 	})
 }

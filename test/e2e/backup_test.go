@@ -95,6 +95,7 @@ func (c *cluster) writeBackups(t *testing.T, on *node) string {
 	on.plugStick(t, 64)
 	ok(t, on.WriteFile(stepContext(t), "/etc/relevo/hooks.d/note", []byte("#!/bin/sh\n[ $RELEVO_EVENT != backup ] || echo $RELEVO_STATUS $RELEVO_FILE >>/run/backups\n"), 0o755))
 	first := on.backUp(t, stick+" --nightly")
+	on.changesNothing(t, "backup "+stick+" --nightly")
 	on.waitPrints(t, "cat /run/backups", "ok "+first.File)
 	manifest := on.must(t, `cd "$(mktemp -d)"; test "$(stat -c %a `+first.File+`)" = 600; tar -xzf `+first.File+`; sha256sum --quiet -c SHA256SUMS; test -s relevo/pki/ca.key; cat backup.json`)
 	if strings.Contains(manifest, `"node": "`+master.Name+`"`) {
@@ -128,6 +129,7 @@ func (c *cluster) writeBackups(t *testing.T, on *node) string {
 	on.fails(t, "for bs in 1M 1M 1k 1k; do dd if=/dev/zero bs=$bs >>"+stick+"/filling 2>/dev/null || sync -f "+stick+"; done; relevo backup", "no space left on device: make room there")
 	master.waitPrints(t, "relevo status", "the last backup on "+on.Name+" has failed")
 	on.types(t, "backup prune --yes", 0, "keep: manual", "keep: newest", "No backup is surplus")
+	on.changesNothing(t, "backup prune")
 	master.types(t, "backup list", 3, "keep: manual", "keep: newest")
 	if left := on.must(t, "rm "+stick+"/filling; ls -A "+stick+" | grep -v -e lost+found -e json$"); len(strings.Fields(left)) != 2 {
 		t.Errorf("after a full disk the folder has %s", left)

@@ -52,6 +52,7 @@ func TestDeploy(t *testing.T) {
 	n3.must(t, `test "$(stat -c '%U %a' /home/ann/.kube/config)" = 'ann 600'; grep -q 'server: https://`+hosts.VIP+`:6443' /home/ann/.kube/config`)
 	before := n1.must(t, changedFiles) + n4.must(t, changedFiles)
 	n4.types(t, "deploy k3s", 0, "Nothing is missing.", "/root/.kube/config is a kubeconfig")
+	n4.changesNothing(t, "deploy k3s")
 	if after := n1.must(t, changedFiles) + n4.must(t, changedFiles); after != before {
 		t.Errorf("the second run has changed\n%s\nto\n%s", before, after)
 	}
@@ -79,6 +80,7 @@ func TestDeploy(t *testing.T) {
 	n4.must(t, "mkdir -p /var/lib/rancher/k3s/storage/pvc-1_default_photos")
 	n2.types(t, "deploy undo n4", 1, "the volume /var/lib/rancher/k3s/storage/pvc-1_default_photos", "nothing was changed")
 	n2.types(t, "deploy undo n4 --yes", 0, "Done in")
+	n2.changesNothing(t, "deploy undo n4")
 	n4.checkNoK3s(t)
 	if _, err := c.dynamicClient(hosts.VIP, n4, 5*time.Second).Resource(schema.GroupVersionResource{Version: "v1", Resource: "nodes"}).Get(within(t, 10*time.Second), "n4", metav1.GetOptions{}); err == nil {
 		t.Error("its Node is still there")

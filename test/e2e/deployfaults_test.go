@@ -248,7 +248,7 @@ func TestDeployAdopted(t *testing.T) {
 	if c.waitK3sAgent(n2); c.podPIDs(n2) != pods {
 		t.Error("its pods were restarted")
 	}
-	n1.types(t, "deploy undo n4 --yes", 1, "nothing to take back")
+	n1.types(t, "deploy undo n4 --yes", 0, "nothing to take back", "Nothing was changed.")
 
 	t.Log("the other cluster's agent is removed, and the board joins this one")
 	n4.must(t, "systemctl disable k3s-agent; rm /etc/systemd/system/k3s-agent.service*; systemctl daemon-reload")

@@ -179,6 +179,12 @@ func (n *node) says(t *testing.T, args string) (string, int) {
 	return out, 0
 }
 
+// changesNothing repeats a command as a playbook does, and checks that it succeeds and reports no change.
+func (n *node) changesNothing(t *testing.T, args string) {
+	t.Helper()
+	n.types(t, args+" --yes -o json", 0, `{ "changed": false`)
+}
+
 // types checks the exit code of the command, and that it prints some texts.
 func (n *node) types(t *testing.T, args string, code int, texts ...string) string {
 	t.Helper()

@@ -88,6 +88,7 @@ func TestJoin(t *testing.T) {
 	member := c.nodes[1]
 	before := member.must(t, state)
 	member.types(t, "join -y "+token, 0, "This host is already")
+	member.changesNothing(t, "join "+token)
 	if after := member.must(t, state); after != before {
 		t.Errorf("a repeated join has changed\n%s\nto\n%s", before, after)
 	}

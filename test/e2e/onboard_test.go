@@ -63,6 +63,7 @@ func TestOnboard(t *testing.T) {
 		}
 		token = m[1]
 		n1.types(t, "init", 0, "This host is already", "Nothing was created or changed")
+		n1.changesNothing(t, "init")
 	})
 
 	c.run("a card with a token", func(t *testing.T) {

@@ -73,6 +73,7 @@ func TestReinstall(t *testing.T) {
 		apart.install(t, "webOn=n2", "dbOn=n3")
 		apart.waitWarned(t)
 		c.console.types(t, "workloads accept-loss apart/web", 0, "goes on without the earlier data of uploads")
+		c.console.changesNothing(t, "workloads accept-loss apart/web")
 		apart.waitUnwarned(t)
 	})
 	c.run("the namespace is deleted, and returns on another host", func(t *testing.T) {

@@ -29,7 +29,7 @@ func renameTests(t *testing.T, c *cluster) {
 	}
 	refused(m, "kitchen", "is the master")
 	refused(n, m.Name, "there is a member called "+m.Name+" already")
-	refused(n, n.Name, "is called "+n.Name+" already")
+	n.changesNothing(t, "rename "+n.Name)
 	copies := func() string {
 		t.Helper()
 		out, err := n.Script(stepContext(t), "stat -c '%i %n' /var/lib/relevo/replica/*.db")

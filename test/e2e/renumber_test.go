@@ -61,6 +61,7 @@ func TestRenumberK3s(t *testing.T) {
 	n3.waitPrints(t, "relevo members | grep -c alive", "4")
 	n3.runsJob(t, "vip set "+otherVIP+" --yes", func() {})
 	n3.types(t, "vip set "+otherVIP, 0, "Nothing is missing")
+	n3.changesNothing(t, "vip set "+otherVIP)
 
 	t.Log("the old router returns while the hosts run")
 	n3.types(t, "vip set "+hosts.VIP+" --yes", 0, "The cluster stays at "+otherVIP)

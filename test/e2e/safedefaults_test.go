@@ -80,6 +80,7 @@ func (o *homeOwner) protectByDefault() {
 func (o *homeOwner) adoptTwice() {
 	o.members["n2"].must(o.t, "mkdir -p /srv/a/sub /srv/bound; ln -s a /srv/link; mount --bind /srv /srv/bound")
 	o.console().types(o.t, "volume adopt flows/a n2:/srv/a", 0)
+	o.console().changesNothing(o.t, "volume adopt flows/a n2:/srv/a")
 	for _, dir := range []string{"link", "a/sub", "bound/a", "bound/link/sub"} {
 		o.console().types(o.t, "volume adopt flows/b n2:/srv/"+dir, 1, "the directory of the PersistentVolume flows-a")
 	}

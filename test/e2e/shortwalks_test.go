@@ -133,6 +133,7 @@ func (w *walkLab) recoverAlone(t *testing.T) {
 		return err
 	}))
 	w.standby.types(t, "recover --yes --lost "+w.master.Name+","+w.console.Name, 0, w.standby.Name+" is the master in term")
+	w.standby.changesNothing(t, "recover --lost "+w.master.Name+","+w.console.Name)
 	w.swapCandidates()
 	w.master.checkWikiAt(t, w.vip)
 }

@@ -39,6 +39,7 @@ func TestSideEffects(t *testing.T) {
 		o.waitHealed()
 		o.waitListed("all to run", isRunning, ownedServices...)
 		o.console().types(o.t, "workloads protect vaultwarden --yes", 0, "it waits for that host", "without automatic failover")
+		o.console().changesNothing(o.t, "workloads protect vaultwarden")
 		o.waitListed("a service that waits", wouldWait, ownVault)
 		o.console().waitPrints(o.t, noderedTolerates, "for ever")
 		o.editHostPath(o.protectAll())

@@ -305,6 +305,7 @@ func TestUpgradeK3s(t *testing.T) {
 		c.runK3sOf(t, c.version)
 		n4.must(t, "test $(ls "+stick+"/*relevo* | wc -l) = 2")
 		n4.types(t, "upgrade k3s -y", 0, "Nothing is missing")
+		n4.changesNothing(t, "upgrade k3s")
 	})
 	c.run("a certificate that ends soon", func(t *testing.T) {
 		c.currentMaster().shortenCertificate(t, "client-scheduler", 20*24*time.Hour)

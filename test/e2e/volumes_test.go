@@ -105,6 +105,7 @@ func (c *cluster) protectAndMoveWiki(t *testing.T, console, from, to *node) {
 	console.types(t, "volume", 0, "wiki pages-wiki-0 "+from.Name, "kB no -")
 	before := c.wikiContainer(t)
 	console.types(t, "volume protect Wiki -y --copy-on "+to.Name, 0, "old, on "+to.Name)
+	console.changesNothing(t, "volume protect Wiki --copy-on "+to.Name)
 	console.types(t, "volume", 0, "kB yes")
 	to.must(t, "grep first "+path.Dir(wikiData)+"/copies/*/data/media-wiki-0/text")
 	from.writeWiki(t, wikiData, "moved")

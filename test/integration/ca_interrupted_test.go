@@ -128,7 +128,7 @@ func TestCACancel(t *testing.T) {
 		w.Keyed(3)
 		former := n1.Identity().IssuingCA()
 		cancel := func() (api.Done, error) { return n1.Order(api.Order{Verb: api.VerbRotateCancel, To: "ca"}) }
-		if _, err := cancel(); err == nil || !strings.Contains(err.Error(), "not being changed") {
+		if done, err := cancel(); err != nil || !done.Unchanged {
 			t.Errorf("cancelled before anything has begun: %v", err)
 		}
 		if _, err := n1.Order(api.Order{Verb: api.VerbRotateCancel, To: "tokens"}); err == nil || !strings.Contains(err.Error(), "only ca") {

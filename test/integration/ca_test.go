@@ -190,7 +190,7 @@ func TestCAFinish(t *testing.T) {
 		w.Keyed(3)
 		former := n1.Identity().IssuingCA()
 		finish := api.Order{Verb: api.VerbRotate, To: "ca", Finish: true}
-		if _, err := n1.Order(finish); err == nil || !strings.Contains(err.Error(), "not being changed") {
+		if done, err := n1.Order(finish); err != nil || !done.Unchanged {
 			t.Errorf("finished before it has begun: %v", err)
 		}
 		away.Crash()

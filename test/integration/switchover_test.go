@@ -67,7 +67,7 @@ func TestSwitchover(t *testing.T) {
 			_, err := w.Host("n3").Agent.Mastership.Forecast(w.T.Context())
 			return err == nil
 		})
-		for _, tt := range []struct{ to, want string }{{"n3", "the master already"}, {"n9", `no host is called "n9": choose one of n1`}, {"v4", "v4: the arbiter does not hear of it"}, {"n2", "n2"}} {
+		for _, tt := range []struct{ to, want string }{{"n9", `no host is called "n9": choose one of n1`}, {"v4", "v4: the arbiter does not hear of it"}, {"n2", "n2"}} {
 			if _, err := w.Host("v4").Order(api.Order{Verb: api.VerbSwitchover, To: tt.to}); err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("switchover to %s: %v", tt.to, err)
 			}

@@ -280,11 +280,12 @@ func (c *testKubernetes) LostHosts(context.Context) ([]string, error) {
 	return slices.Sorted(maps.Keys(c.lost)), c.call()
 }
 
-func (c *testKubernetes) MarkOutOfService(_ context.Context, host, _, _ string) error {
+func (c *testKubernetes) MarkOutOfService(_ context.Context, host, _, _ string) (bool, error) {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
+	already := c.lost[host]
 	c.lost[host] = true
-	return c.call()
+	return already, c.call()
 }
 
 func (c *testKubernetes) LostHostAnswers(context.Context, string) bool { return false }

@@ -174,7 +174,8 @@ func (k *Keeper) forget(ctx context.Context, _ api.Order, d api.Done) (api.Done,
 	}
 	w := all.Missing
 	if w == nil {
-		d.Text = "No backups are expected, so nothing was changed."
+		d.Text = "No backups are expected."
+		d.Unchanged = true
 		return d, nil
 	}
 	k.remember(func(m *memory) { m.Expected = m.Expected.followedBy(routine{}, k.Cluster.Now(), tieBreaker()) })

@@ -35,9 +35,9 @@ func (e *Manager) order(ctx context.Context, o api.Order, d api.Done) (_ api.Don
 	case api.VerbDomainInvite:
 		d.Token, d.Text, err = e.invite(ctx, name, spec)
 	case api.VerbDomainAccept:
-		d.Text, err = e.accept(ctx, name, spec.Line)
+		d.Text, d.Unchanged, err = e.accept(ctx, name, spec.Line)
 	default:
-		d.Text, err = e.revoke(ctx, name)
+		d.Text, d.Unchanged, err = e.revoke(ctx, name)
 	}
 	if errors.Is(err, peering.ErrNameTaken) {
 		err = fmt.Errorf("%w: choose another with --as NAME; `relevo domain` lists those in use, and \"any\" is reserved", err)
@@ -89,39 +89,46 @@ func (e *Manager) invitationAddrs(given []string) (out []string, err error) {
 	return out, nil
 }
 
-func (e *Manager) accept(ctx context.Context, name, line string) (string, error) {
+func (e *Manager) accept(ctx context.Context, name, line string) (text string, unchanged bool, err error) {
 	i, err := peering.ParseInvitation(line)
 	if err != nil {
-		return "", err
+		return "", false, err
 	}
 	r := peering.Record{ID: peering.ID(i.Secret), Number: e.book().Next(), Name: cmp.Or(name, i.Domain), FirstCA: i.CA, CA: i.CA, Invited: i.Addrs}
 	switch was, known := e.book().Find(r.ID); {
 	case was.OwnCA != "" || i.CA.Equal(e.cluster.Identity.IssuingKey()):
-		return "", errors.New("this domain has made the invitation itself: accept it on a host of the other one")
+		return "", false, errors.New("this domain has made the invitation itself: accept it on a host of the other one")
 	case was.Ended != "":
-		return "", fmt.Errorf("the peering of this invitation has ended (%s): `sudo relevo domain invite` in %s makes a new one", was.Ended, i.Domain)
+		return "", false, fmt.Errorf("the peering of this invitation has ended (%s): `sudo relevo domain invite` in %s makes a new one", was.Ended, i.Domain)
+	case known && was.Name != r.Name:
+		return "", false, fmt.Errorf("this invitation was accepted with the name %s: revoke that domain first, and use a new invitation", was.Name)
 	case known:
-		return fmt.Sprintf("%s and %s know each other already", e.domain, was.Name), nil
+		return fmt.Sprintf("%s and %s know each other already", e.domain, was.Name), true, nil
 	}
 	if err := cmp.Or(e.book().AdmitsCA(r.CA, e.domain), e.book().Admits(r.Name, e.domain)); err != nil {
-		return "", err
+		return "", false, err
 	}
 	x, err := e.connect(ctx, r, &peering.Acceptance{Secret: i.Secret, Domain: e.domain})
 	var refused hungUp
 	switch {
 	case errors.As(err, &refused) || errors.Is(err, errNoSigner):
-		return "", fmt.Errorf("accept the invitation of %s: %w", i.Domain, err)
+		return "", false, fmt.Errorf("accept the invitation of %s: %w", i.Domain, err)
 	case err != nil:
-		return "", fmt.Errorf("accept the invitation of %s: %w; if %[1]s is behind NAT, invite it from here instead, or forward a port there and name it with `sudo relevo domain invite --at HOST:PORT`", i.Domain, err)
+		return "", false, fmt.Errorf("accept the invitation of %s: %w; if %[1]s is behind NAT, invite it from here instead, or forward a port there and name it with `sudo relevo domain invite --at HOST:PORT`", i.Domain, err)
 	}
 	x.close()
-	return fmt.Sprintf("%s and %s know each other: in a few seconds `relevo services` lists what %[2]s publishes", e.domain, r.Name), e.commit(ctx, r)
+	return fmt.Sprintf("%s and %s know each other: in a few seconds `relevo services` lists what %[2]s publishes", e.domain, r.Name), false, e.commit(ctx, r)
 }
 
 // revoke ends the peerings and invitations with a name or an ID. It needs no quorum.
-func (e *Manager) revoke(ctx context.Context, name string) (text string, err error) {
+func (e *Manager) revoke(ctx context.Context, name string) (text string, unchanged bool, err error) {
+	ended := false
 	for _, r := range e.book() {
-		if name == "" || r.Ended != "" || r.Name != name && r.ID[:shortID] != name {
+		if name == "" || (r.Name != name && r.ID[:shortID] != name) {
+			continue
+		}
+		if r.Ended != "" {
+			ended = true
 			continue
 		}
 		if r.Accepted() {
@@ -134,8 +141,11 @@ func (e *Manager) revoke(ctx context.Context, name string) (text string, err err
 		r.Ended = peering.RevokedHere
 		err = errors.Join(err, e.commit(ctx, r))
 	}
-	if text == "" {
-		return "", fmt.Errorf("there is no peering or invitation %.70q to revoke: `relevo domain` lists them", name)
+	if text == "" && ended {
+		return "the peering or invitation " + name + " has ended already", true, nil
 	}
-	return text, err
+	if text == "" {
+		return "", false, fmt.Errorf("there is no peering or invitation %.70q to revoke: `relevo domain` lists them", name)
+	}
+	return text, false, err
 }

@@ -47,7 +47,7 @@ func (m *Manager) order(ctx context.Context, o api.Order, d api.Done) (api.Done,
 	name := strings.TrimSpace(cmp.Or(o.To, spec.URL))
 	found, err := find(m.snapshot().recipients, name)
 	if err != nil {
-		return d, err
+		return m.answerNoTarget(o.Verb, name, d, err)
 	}
 	if o.Verb == api.VerbNotifyTest {
 		d.Tested = m.test(ctx, found)
@@ -58,6 +58,18 @@ func (m *Manager) order(ctx context.Context, o api.Order, d api.Done) (api.Done,
 	}
 	d.Text, err = m.remove(ctx, found[0])
 	return d, err
+}
+
+// answerNoTarget answers a request whose name matches no target, as notFound says. A removal may be a repeat. A
+// removed target leaves only its ID, so no other name can be told from a mistyped one.
+func (m *Manager) answerNoTarget(verb api.Verb, name string, d api.Done, notFound error) (api.Done, error) {
+	neverExisted := IsID(name) && !slices.ContainsFunc(m.snapshot().book, func(r record) bool { return r.ID == name })
+	if verb != api.VerbNotifyRemove || name == "" || neverExisted {
+		return d, notFound
+	}
+	d.Text = notFound.Error()
+	d.Unchanged = true
+	return d, nil
 }
 
 // find returns the targets with an ID, kind, host or URL; "" = all.
@@ -95,6 +107,7 @@ func (m *Manager) add(ctx context.Context, spec api.NotifySpec, d api.Done) (api
 	s := m.snapshot()
 	if i := slices.IndexFunc(s.recipients, func(r recipient) bool { return r.Target == t }); i >= 0 {
 		d.Text = fmt.Sprintf("The target %s exists already.%s", s.recipients[i], ignored)
+		d.Unchanged = true
 		return d, nil
 	}
 	if len(s.recipients) >= maxTargets {

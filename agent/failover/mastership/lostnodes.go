@@ -31,9 +31,11 @@ func (s *Supervisor) readLostNodes(ctx context.Context) {
 
 // MarkLost carries out `relevo lost`: it marks a host as off because an operator says so.
 func (s *Supervisor) MarkLost(ctx context.Context, request api.Order, done api.Done) (api.Done, error) {
-	if err := s.markOff(ctx, request.To, "off, says "+request.By); err != nil {
+	already, err := s.markOff(ctx, request.To, "off, says "+request.By)
+	if err != nil {
 		return done, err
 	}
+	done.Unchanged = already
 	done.Text = request.To + " counts as off until it answers again. Its pods start on other hosts, and its applications " +
 		"and protected volumes from their copies, unless they cannot run there: `relevo workloads` shows them"
 	return done, nil
@@ -47,7 +49,8 @@ func (s *Supervisor) SwitchOff(ctx context.Context, host string) error {
 	if err := s.callFenceDevice(ctx, host, s.cluster.Term.Load()); err != nil {
 		return err
 	}
-	return s.markOff(ctx, host, "off, says the fence device")
+	_, err := s.markOff(ctx, host, "off, says the fence device")
+	return err
 }
 
 // gossipFailureLimit is how long gossip may take to give up a host whose plug was just pulled.
@@ -55,27 +58,27 @@ const gossipFailureLimit = 20 * time.Second
 
 // markOff marks the Node object of host as off, so that its pods start elsewhere. While gossip still counts the host
 // as alive, markOff waits for gossip to give it up, and refuses if its agent answers or that takes too long.
-func (s *Supervisor) markOff(ctx context.Context, host, why string) error {
+func (s *Supervisor) markOff(ctx context.Context, host, why string) (already bool, err error) {
 	if s.host == nil || s.host.Kubernetes == nil || s.cluster.Phase() != lease.Master {
-		return errors.New("the master does not serve at this moment: try again when `relevo status` shows one")
+		return false, errors.New("the master does not serve at this moment: try again when `relevo status` shows one")
 	}
 	member, _ := s.cluster.Member(host)
 	begin := time.Now()
 	for member.Status == gossip.Alive {
 		isOn := host == s.node || s.cluster.Ask(ctx, host, cluster.PathSummary, cluster.Empty{}, nil) == nil
 		if isOn || time.Since(begin) > gossipFailureLimit || !wait.For(ctx, time.Second/4) {
-			return stillOnError(host, member)
+			return false, stillOnError(host, member)
 		}
 		member, _ = s.cluster.Member(host)
 	}
 	s.lostNodesMu.Lock()
 	defer s.lostNodesMu.Unlock()
-	if err := s.host.Kubernetes.MarkOutOfService(ctx, host, member.Addr, sanitize.Line(why, maxReasonBytes)); err != nil {
-		return err
+	if already, err = s.host.Kubernetes.MarkOutOfService(ctx, host, member.Addr, sanitize.Line(why, maxReasonBytes)); err != nil {
+		return false, err
 	}
 	s.readLostNodes(ctx)
 	wait.Wake(s.marked)
-	return nil
+	return already, nil
 }
 
 // stillOnError explains why a host that gossip counts as alive is not marked as off.

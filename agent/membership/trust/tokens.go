@@ -74,7 +74,7 @@ func (r *Registrar) handleTokens(context.Context, string, cluster.Empty) (api.To
 		s := "good"
 		switch {
 		case k.Revoked:
-			s = "revoked"
+			s = api.TokenRevoked
 		case k.Used >= k.Uses:
 			s = "used up"
 		case now.After(k.Until):

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -50,7 +51,7 @@ func newAccessCreateCommand(a *App) *cobra.Command {
 	cmd.Flags().StringSliceVar(&request.Nodes, "node", nil, "limit it to this `node`; can be repeated")
 	cmd.Flags().StringSliceVar(&request.Actions, "action", nil, "limit it to this `action`; can be repeated")
 	cmd.Flags().StringVarP(&path, "file", "f", "", "`file` to write (default: NAME.relevo)")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (Result, error) {
 		request.Name = args[0]
 		request.Role = api.AccessRole(role)
 		request.Seconds = int64(time.Duration(ttl) / time.Second)
@@ -58,11 +59,37 @@ func newAccessCreateCommand(a *App) *cobra.Command {
 			path = request.Name + ".relevo"
 		}
 		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%s exists already: remove it, or choose another file with --file", path)
+			if a.hasCredential(cmd.Context(), request, path) {
+				a.Show(func(p *Printer) { p.Text("%s has that access already, with the file %s.", request.Name, path) })
+				a.SayUnchanged()
+				return Result{}, nil
+			}
+			return Result{}, fmt.Errorf("%s exists already: remove it, or choose another file with --file", path)
 		}
-		return AsRoot(a.createCredential(cmd.Context(), request, path))
-	}
+		return Result{Changed: true}, AsRoot(a.createCredential(cmd.Context(), request, path))
+	})
 	return cmd
+}
+
+// hasCredential reports whether the file at path has a valid credential of this cluster that is as requested.
+func (a *App) hasCredential(ctx context.Context, request api.AccessRequest, path string) bool {
+	file, err := peer.LoadContext(path)
+	if err != nil || file.Name != request.Name || !a.Now().Before(file.Expires) {
+		return false
+	}
+	c, err := a.Client()
+	if err != nil {
+		return false
+	}
+	defer c.Close()
+	list, _ := c.AccessList(ctx) // Without the list, the file is not known to work.
+	rotation, _ := c.Rotation(ctx)
+	return !slices.Contains(rotation.CA.Access, request.Name) && slices.ContainsFunc(list.Access, func(entry api.Access) bool {
+		lifetime := entry.Expires.Sub(entry.Created)
+		return entry.Name == request.Name && entry.Expires.Equal(file.Expires) && entry.Role == request.Role &&
+			slices.Equal(entry.Nodes, request.Nodes) && slices.Equal(entry.Actions, request.Actions) &&
+			(lifetime-time.Duration(request.Seconds)*time.Second).Abs() < time.Minute
+	})
 }
 
 // createCredential generates a key, has the agent issue a certificate for it, and writes both to a new file at path.
@@ -143,19 +170,20 @@ func showCredentials(p *Printer, list api.AccessList) {
 }
 
 func newAccessRevokeCommand(a *App) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "revoke NAME",
 		Short: "Revoke the credential NAME immediately",
 		Args:  cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := a.Client()
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			return a.PrintDone(c.AccessRevoke(cmd.Context(), args[0]))
-		},
 	}
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (Result, error) {
+		c, err := a.Client()
+		if err != nil {
+			return Result{}, err
+		}
+		defer c.Close()
+		return a.ShowDone(c.AccessRevoke(cmd.Context(), args[0]))
+	})
+	return cmd
 }
 
 // Days is a duration flag that also accepts days (d) and years (y).

@@ -114,45 +114,42 @@ func (action ActionCommand) Command(a *App) *cobra.Command {
 	if action.Follow {
 		wait = addWaitFlag(cmd, time.Minute)
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (Result, error) {
 		if action.Node {
 			req.To = args[0]
 		}
 		req.By = a.Env("SUDO_USER")
 		c, err := a.Client()
 		if err != nil {
-			return err
+			return Result{}, err
 		}
 		defer c.Close()
+		declaredOff := false
 		if action.Departs {
-			if err := a.prepareDeparture(cmd, c, req, flags); err != nil {
-				return err
+			if declaredOff, err = a.prepareDeparture(cmd, c, req, flags); err != nil {
+				return Result{}, err
 			}
 		}
 		if req.DryRun {
-			fmt.Fprintln(a.Stdout, "Nothing was changed.")
-			return nil
+			a.SayUnchanged()
+			return Result{Changed: true}, nil // Only the request itself tells whether the host is declared off already.
 		}
 		begin := a.Now()
 		done, err := c.Do(cmd.Context(), req)
+		done.Unchanged = done.Unchanged && !declaredOff
+		result, err := a.ShowDone(done, err)
+		if err != nil || !action.Follow || wait.disabled() {
+			return result, err
+		}
+		master, err := wait.awaitOutcome(cmd.Context(), c, done, a.Stderr)
 		if err != nil {
-			return err
+			return result, err
 		}
-		for _, line := range []string{done.Text, done.Next} {
-			if line != "" {
-				fmt.Fprintln(a.Stdout, sanitize.Printable(line))
-			}
+		if !done.Unchanged {
+			a.PrintMaster(master, begin)
 		}
-		if !action.Follow || wait.disabled() {
-			return nil
-		}
-		master, err := wait.awaitMaster(cmd.Context(), c.Status, done.Term, a.Stderr)
-		if err != nil {
-			return err
-		}
-		a.PrintMaster(master, begin)
-		return nil
-	}
+		return result, nil
+	})
 	return cmd
 }
 
@@ -171,13 +168,4 @@ func (a *App) SendRequest(ctx context.Context, request api.Order) (api.Done, err
 	}
 	defer c.Close()
 	return c.Do(ctx, request)
-}
-
-// PrintDone prints the agent's answer to a request unless err is set, and returns err. It takes the results of
-// [App.SendRequest] as they are.
-func (a *App) PrintDone(done api.Done, err error) error {
-	if err == nil {
-		fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
-	}
-	return err
 }

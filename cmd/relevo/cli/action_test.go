@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/setup"
 )
 
 func TestOrders(t *testing.T) {
@@ -95,8 +96,8 @@ func TestWhyNot(t *testing.T) {
 }
 
 func TestNamesOfLost(t *testing.T) {
-	for typed, want := range map[string]string{"n1 n3\n": "n1 n3", "n1, n3\n": "n1 n3", "n3": "n3", "\n": "", "": ""} {
-		got, err := askLostNames(io.Discard, bufio.NewReader(strings.NewReader(typed)), []string{"n1", "n3"})
+	for typed, want := range map[string]string{"n1 n3\n": "n1 n3", "n1, n3\n": "n1 n3", "n3": "", "\n": "", "": ""} {
+		got, err := askLostNames(setup.Dialogue{Out: io.Discard, In: bufio.NewReader(strings.NewReader(typed))}, []string{"n1", "n3"})
 		if strings.Join(got, " ") != want || (err == nil) != (want != "") {
 			t.Errorf("%q: %v, %v", typed, got, err)
 		}

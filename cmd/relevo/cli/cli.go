@@ -2,7 +2,8 @@
 //
 // root.go has the exit codes and lists the commands; each command has a file of its own.
 // A command reads flags, calls the agent (query.go, action.go) or a package below agent/, and
-// prints the answer as text, JSON or YAML (printer.go, format.go). Text from the network is
+// prints the answer as text, JSON or YAML (printer.go, format.go). One that changes something returns
+// a [Result] (change.go), and asks through [App.Dialogue] (input.go). Text from the network is
 // printed through [Printer] or sanitize.Printable only, so that it cannot control the terminal.
 //
 // The commands of add-ons are built from what is exported here, and come in through addons.go.

@@ -82,6 +82,7 @@ func (p *lossPlan) show(d setup.Dialogue) {
 }
 
 // confirmLost shows the plan of `relevo lost`. On a terminal it asks before a service may start without its data.
+// Elsewhere it only warns: a script that declares a host off must not leave all its services down for that one.
 func (a *App) confirmLost(ctx context.Context, c *api.Client, node string, d setup.Dialogue) error {
 	plan := a.planLoss(ctx, c, node)
 	plan.show(d)
@@ -96,49 +97,49 @@ func (a *App) confirmLost(ctx context.Context, c *api.Client, node string, d set
 }
 
 // departureFlags has the flags of a command that takes a host out, or replaces it.
-type departureFlags struct{ off, yes bool }
+type departureFlags struct{ off bool }
 
 func (f *departureFlags) addOff(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.off, "off", false, "the dead host is unplugged: start its services elsewhere, as relevo lost does")
 }
 
 func (f *departureFlags) addYes(cmd *cobra.Command) {
-	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "do not ask if services depend on the host")
+	cmd.Flags().BoolP("yes", "y", false, "do not ask if services depend on the host")
 }
 
 // recoverServices shows what becomes of the services of a host that goes for good. If the operator confirms that the
 // host is powered off, with --off or at the prompt, it declares the host off, which restarts the services elsewhere.
-// It reports whether the host was declared off.
-func (a *App) recoverServices(ctx context.Context, c *api.Client, node string, off bool, d setup.Dialogue) (bool, error) {
+// It returns the answer to that declaration, or nil if there was none.
+func (a *App) recoverServices(ctx context.Context, c *api.Client, node string, off bool, d setup.Dialogue) (*api.Done, error) {
 	plan := a.planLoss(ctx, c, node)
 	relevant := off || plan.servicesWait || (plan.hasServices && !isAlive(ctx, c, node))
 	if !relevant {
-		return false, nil
+		return nil, nil
 	}
 	plan.show(d)
 	if !off && plan.servicesWait && d.In != nil && !d.Yes {
 		d.Say("If %s is only cut off, its services still run, and would then run twice.", node)
 		var err error
 		if off, err = d.Insisted("Have you pulled the plug of " + node); err != nil {
-			return false, err
+			return nil, err
 		}
 	}
 	if !off {
 		if plan.servicesWait {
 			d.Say("Warning: its services wait, since %[1]s may still run them: pull its plug and type `sudo relevo lost %[1]s`", node)
 		}
-		return false, nil
+		return nil, nil
 	}
 	done, err := c.Do(ctx, api.Order{Verb: api.VerbLost, To: node, By: a.Env("SUDO_USER")})
 	if err != nil && !plan.hasServices { // The host may be no Kubernetes Node, or the cluster may need the new host to get a master.
 		d.Say("Warning: %s is not declared off: %s", node, sanitize.Printable(err.Error()))
-		return false, nil
+		return nil, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("declare %s off: %w; without --off the command leaves its services as they are", node, err)
+		return nil, fmt.Errorf("declare %s off: %w; without --off the command leaves its services as they are", node, err)
 	}
 	d.Say("%s", sanitize.Printable(done.Text))
-	return true, nil
+	return &done, nil
 }
 
 // isAlive reports whether the agent lists node as a live member.
@@ -161,27 +162,31 @@ func (a *App) prepareReplacement(cmd *cobra.Command, node string, flags departur
 		return err
 	}
 	defer c.Close()
-	dialogue := setup.Dialogue{In: Interactive(cmd.InOrStdin()), Out: a.Stderr, Yes: flags.yes}
+	dialogue := a.Dialogue(cmd)
+	dialogue.Out = a.Stderr
 	_, err = a.recoverServices(cmd.Context(), c, node, flags.off, dialogue)
 	return err
 }
 
 // prepareDeparture runs before the request of `relevo leave`, `lost` or `remove`. It shows what the request means for
-// the host's services and asks for confirmation. For `remove` it also recovers those services.
-func (a *App) prepareDeparture(cmd *cobra.Command, c *api.Client, request api.Order, flags departureFlags) error {
+// the host's services and asks for confirmation. For `remove` it also recovers those services, and reports whether
+// that has changed something.
+func (a *App) prepareDeparture(cmd *cobra.Command, c *api.Client, request api.Order, flags departureFlags) (changed bool, err error) {
 	ctx := cmd.Context()
-	dialogue := setup.Dialogue{In: Interactive(cmd.InOrStdin()), Out: a.Stderr, Yes: flags.yes || request.Force || request.DryRun}
-	switch request.Verb {
-	case api.VerbLost:
-		dialogue.Out = a.Stdout
-		return a.confirmLost(ctx, c, request.To, dialogue)
-	case api.VerbRemove:
-		off, err := a.recoverServices(ctx, c, request.To, flags.off, dialogue)
-		if err != nil {
-			return err
-		}
-		dialogue.Yes = dialogue.Yes || off // A host that is off has no data left to save.
-		return confirmDeparture(ctx, c, request.To, off, dialogue)
+	dialogue := a.Dialogue(cmd)
+	dialogue.Yes = dialogue.Yes || request.Force || request.DryRun
+	if request.Verb == api.VerbLost {
+		return false, a.confirmLost(ctx, c, request.To, dialogue)
 	}
-	return confirmDeparture(ctx, c, "", false, dialogue)
+	dialogue.Out = a.Stderr
+	if request.Verb == api.VerbLeave {
+		return false, confirmDeparture(ctx, c, "", false, dialogue)
+	}
+	declared, err := a.recoverServices(ctx, c, request.To, flags.off, dialogue)
+	if err != nil {
+		return false, err
+	}
+	off := declared != nil
+	dialogue.Yes = dialogue.Yes || off // A host that is off has no data left to save.
+	return off && !declared.Unchanged, confirmDeparture(ctx, c, request.To, off, dialogue)
 }

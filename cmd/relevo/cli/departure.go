@@ -39,9 +39,6 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, declaredO
 	for _, warning := range warnings {
 		d.Say("Warning: %s", sanitize.Printable(warning))
 	}
-	if d.In == nil { // Without a terminal the warning is enough: scripts need no --yes.
-		return nil
-	}
 	yes, err := d.Insisted("Continue nevertheless")
 	if err != nil || yes {
 		return err

@@ -31,11 +31,10 @@ func TestDepartureWarnings(t *testing.T) {
 	for _, tt := range []struct {
 		args, warning string
 	}{
-		{"leave", "relevo app move gitea"},
 		{"leave --yes", "relevo app move gitea"},
-		{"remove n5", "relevo app copy gitea --copy-on"},
-		{"remove n6", "relevo lost n6"},
-		{"remove n7", "only reachable copy of the application wiki"},
+		{"remove n5 -y", "relevo app copy gitea --copy-on"},
+		{"remove n6 -y", "relevo lost n6"},
+		{"remove n7 -y", "only reachable copy of the application wiki"},
 		{"remove n8 --force", "only data of the application photos"},
 		{"remove n9", ""},
 		{"token create --replace n6", "n6 may have the newest data"},
@@ -43,6 +42,11 @@ func TestDepartureWarnings(t *testing.T) {
 		code, out, errs := relevo(t, env, strings.Fields(tt.args)...)
 		if code != 0 || out == "" || !strings.Contains(errs, tt.warning) {
 			t.Errorf("relevo %s: exit %d\n%s%s", tt.args, code, out, errs)
+		}
+	}
+	for _, args := range []string{"leave", "remove n5", "leave -o json"} {
+		if code, out, errs := relevo(t, env, strings.Fields(args)...); code != ExitError || out != "" || !strings.Contains(errs, "add --yes") {
+			t.Errorf("relevo %s without a terminal: exit %d\n%s%s", args, code, out, errs)
 		}
 	}
 	client := api.NewClient(env["RELEVO_SOCKET"])

@@ -52,7 +52,6 @@ func newKubernetesEndpointCommand(a *App) *cobra.Command {
 }
 
 func newEndpointMoveCommand(a *App, path *string) *cobra.Command {
-	mover := endpointMover{setup.Dialogue{Out: a.Stdout}}
 	cmd := &cobra.Command{
 		Use:   "move",
 		Short: "Make the cluster use the virtual IP",
@@ -60,25 +59,24 @@ func newEndpointMoveCommand(a *App, path *string) *cobra.Command {
 			"repeated after an interruption. At the end it prints a command for each other node's kubelet.",
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVarP(&mover.Yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolP("yes", "y", false, "do not ask")
 	replaceName := cmd.Flags().Bool("replace-name", false, "use the virtual IP instead of a DNS name that resolves to another address")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		mover.In = Interactive(cmd.InOrStdin())
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (Result, error) {
 		m, err := openEndpoint(cmd.Context(), *path)
 		if err != nil {
-			return AsRoot(err)
+			return Result{}, AsRoot(err)
 		}
 		defer m.Close()
 		if *replaceName {
 			m.ReplaceName()
 		}
-		return mover.move(cmd.Context(), a, m)
-	}
+		changed, err := endpointMover{a.Dialogue(cmd)}.move(cmd.Context(), a, m)
+		return Result{Changed: changed}, err
+	})
 	return cmd
 }
 
 func newEndpointRestoreCommand(a *App, path *string) *cobra.Command {
-	mover := endpointMover{setup.Dialogue{Out: a.Stdout}}
 	cmd := &cobra.Command{
 		Use:   "restore",
 		Short: "Roll back `move`",
@@ -87,17 +85,17 @@ func newEndpointRestoreCommand(a *App, path *string) *cobra.Command {
 			"it. Once none does, --certificate removes it.",
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().BoolVarP(&mover.Yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolP("yes", "y", false, "do not ask")
 	certificate := cmd.Flags().Bool("certificate", false, "also remove the virtual IP from the API server's certificate")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		mover.In = Interactive(cmd.InOrStdin())
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (Result, error) {
 		m, err := openEndpoint(cmd.Context(), *path)
 		if err != nil {
-			return AsRoot(err)
+			return Result{}, AsRoot(err)
 		}
 		defer m.Close()
-		return mover.restore(cmd.Context(), m, *certificate)
-	}
+		changed, err := endpointMover{a.Dialogue(cmd)}.restore(cmd.Context(), m, *certificate)
+		return Result{Changed: changed}, err
+	})
 	return cmd
 }
 
@@ -126,15 +124,15 @@ func kubeadmVIP(cfg *config.Config) netip.Addr {
 
 // offerEndpoint moves a new master's kubeadm cluster to the virtual IP, if the operator agrees. The agent must run,
 // since it assigns that address; otherwise offerEndpoint only prints advice. A failure is printed and not returned,
-// since relevo's own cluster exists by then.
-func offerEndpoint(ctx context.Context, a *App, initializer *setup.Init, agentRuns bool) {
+// since relevo's own cluster exists by then. Only an unanswered question ends the command.
+func offerEndpoint(ctx context.Context, a *App, initializer *setup.Init, agentRuns bool) error {
 	path := initializer.Config
 	if c, err := config.Load(path); err != nil || !kubeadmVIP(c).IsValid() {
-		return
+		return nil
 	}
 	migration, err := openEndpoint(ctx, path)
 	if errors.Is(err, endpoint.ErrNoMaster) {
-		return
+		return nil
 	}
 	var states []endpoint.State
 	if err == nil {
@@ -144,18 +142,19 @@ func offerEndpoint(ctx context.Context, a *App, initializer *setup.Init, agentRu
 	switch {
 	case err != nil && agentRuns: // printed below
 	case err == nil && countPendingSteps(states) == 0:
-		return // the cluster uses the virtual IP already
+		return nil // the cluster uses the virtual IP already
 	case !agentRuns:
 		initializer.Say("  - sudo relevo kubernetes endpoint move, so that Kubernetes uses the virtual IP")
-		return
+		return nil
 	default:
 		dialogue := setup.Dialogue{In: initializer.In, Yes: initializer.Yes, Out: initializer.Out}
-		err = endpointMover{dialogue}.move(ctx, a, migration)
+		_, err = endpointMover{dialogue}.move(ctx, a, migration)
 	}
 	if err != nil {
 		initializer.Say("Kubernetes does not use the virtual IP yet: %s.\n"+
 			"Until it does, no standby can take over: `sudo relevo kubernetes endpoint move` goes on.\n", sanitize.Printable(err.Error()))
 	}
+	return endAtQuestion(err)
 }
 
 // countPendingSteps returns how many steps of the move are not done yet.
@@ -196,21 +195,21 @@ func endpointReport(a *App, m *endpoint.Move, states []endpoint.State) string {
 }
 
 // move shows the steps that point the cluster at the virtual IP, and carries them out if the operator agrees.
-func (e endpointMover) move(ctx context.Context, a *App, m *endpoint.Move) error {
+func (e endpointMover) move(ctx context.Context, a *App, m *endpoint.Move) (changed bool, err error) {
 	states, err := m.Look(ctx)
 	if err != nil {
-		return err
+		return false, err
 	}
 	e.Say("%s", endpointReport(a, m, states))
 	if m.Obstacle != nil {
-		return m.Obstacle
+		return false, m.Obstacle
 	}
 	if countPendingSteps(states) == 0 {
 		e.Say("Nothing has to change. %s", kubeletAdvice("the virtual IP", "https://"+m.Target))
-		return nil
+		return false, nil
 	}
 	if agreed, err := e.Agreed("Move the cluster to the virtual IP"); err != nil || !agreed {
-		return err
+		return false, err
 	}
 	for _, s := range states {
 		if s.Done {
@@ -220,7 +219,7 @@ func (e endpointMover) move(ctx context.Context, a *App, m *endpoint.Move) error
 			e.Say("  Waiting until relevo's agent has the virtual IP, for up to a minute.")
 		}
 		if err := m.Do(ctx, s.Step); err != nil {
-			return fmt.Errorf("%s: %w; what is done can stay, `sudo relevo kubernetes endpoint move` goes on from there, "+
+			return false, fmt.Errorf("%s: %w; what is done can stay, `sudo relevo kubernetes endpoint move` goes on from there, "+
 				"and `sudo relevo kubernetes endpoint restore` takes it back", s.Name, err)
 		}
 		e.Say("  %s: done", s.Name)
@@ -230,7 +229,7 @@ func (e endpointMover) move(ctx context.Context, a *App, m *endpoint.Move) error
 		e.Say("Run that command on this host as well: its kubelet uses the old endpoint.\n")
 	}
 	e.warnAboutOldAddress(ctx, m)
-	return nil
+	return true, nil
 }
 
 // warnAboutOldAddress lists the places that still name the master's own address after the move.
@@ -250,25 +249,25 @@ func (e endpointMover) warnAboutOldAddress(ctx context.Context, m *endpoint.Move
 
 // restore undoes the steps of a move in reverse order, if the operator agrees. It removes the virtual IP from the API
 // server's certificate only if certificate is set.
-func (e endpointMover) restore(ctx context.Context, m *endpoint.Move, certificate bool) error {
+func (e endpointMover) restore(ctx context.Context, m *endpoint.Move, certificate bool) (changed bool, err error) {
 	states, err := m.Look(ctx)
 	if err != nil {
-		return err
+		return false, err
 	}
 	states = slices.DeleteFunc(states, func(s endpoint.State) bool { return !s.CanUndo || (s.IsCertificate && !certificate) })
 	if len(states) == 0 {
 		e.Say("Nothing has to be taken back. Only the host on which the cluster was moved knows what was there before.")
-		return nil
+		return false, nil
 	}
 	for _, s := range states {
 		e.Say("  %s: from %s to %s", s.Name, Dash(s.Now), Dash(s.Was))
 	}
 	if agreed, err := e.Agreed("Take these changes back"); err != nil || !agreed {
-		return err
+		return false, err
 	}
 	for _, s := range slices.Backward(states) {
 		if err := m.Undo(ctx, s.Step); err != nil {
-			return fmt.Errorf("take %s back: %w; `sudo relevo kubernetes endpoint restore` goes on from there", s.Name, err)
+			return false, fmt.Errorf("take %s back: %w; `sudo relevo kubernetes endpoint restore` goes on from there", s.Name, err)
 		}
 	}
 	server := m.Own()
@@ -276,7 +275,7 @@ func (e endpointMover) restore(ctx context.Context, m *endpoint.Move, certificat
 		server = states[i].Was
 	}
 	e.Say("\nThe cluster uses %s again. %s", server, kubeletAdvice("it", server))
-	return nil
+	return true, nil
 }
 
 // kubeletAdvice returns the instructions that point the other nodes' kubelets at server, which the text calls what.

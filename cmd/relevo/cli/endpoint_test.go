@@ -44,7 +44,7 @@ func TestEndpointMove(t *testing.T) {
 			}
 			k.AddToList("/api/v1/configmaps", "kube-system", "cilium-config", k.Own())
 			before := k.Read("admin.conf")
-			err = e.move(t.Context(), &App{Env: func(string) string { return "" }, Now: func() time.Time { return now }}, m)
+			_, err = e.move(t.Context(), &App{Env: func(string) string { return "" }, Now: func() time.Time { return now }}, m)
 			if (err != nil) != (c.fails != "") || err != nil && !strings.Contains(err.Error(), c.fails) {
 				t.Fatal(err)
 			}
@@ -54,11 +54,11 @@ func TestEndpointMove(t *testing.T) {
 			if !c.moved {
 				return
 			}
-			if err := e.restore(t.Context(), m, false); err != nil || k.Read("admin.conf") != before {
+			if changed, err := e.restore(t.Context(), m, false); err != nil || !changed || k.Read("admin.conf") != before {
 				t.Errorf("%v\n%s", err, &out)
 			}
 			out.Reset()
-			if err := e.restore(t.Context(), m, false); err != nil || !strings.HasPrefix(out.String(), "Nothing has to be taken back.") {
+			if changed, err := e.restore(t.Context(), m, false); err != nil || changed || !strings.HasPrefix(out.String(), "Nothing has to be taken back.") {
 				t.Errorf("%v\n%s", err, &out)
 			}
 		})
@@ -73,7 +73,8 @@ func TestKubeletFollowsVIP(t *testing.T) {
 	var out bytes.Buffer
 	follow := func(yes bool, vip *api.VIP) string {
 		out.Reset()
-		endpointMover{setup.Dialogue{Yes: yes, Out: &out}}.FollowVIP(t.Context(), k.Dir, api.Status{VIP: vip}, func(context.Context) error { restarts++; return nil })
+		restart := func(context.Context) error { restarts++; return nil }
+		noError(t, setup.Dialogue{Yes: yes, Out: &out}.FollowVIP(t.Context(), k.Dir, api.Status{VIP: vip}, restart))
 		return out.String()
 	}
 	if said := follow(true, vip) + follow(true, nil) + follow(true, &api.VIP{}); said != "" {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 
 	"github.com/spf13/cobra"
 
@@ -33,15 +34,20 @@ func initCommand(a *App, initializer setup.Init) *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
-		initializer.Out = cmd.OutOrStdout()
+		dialogue := a.Dialogue(cmd)
+		initializer.In = dialogue.In
+		initializer.Out = dialogue.Out
+		initializer.NoToken = a.ForScript()
 		if initializer.Config == config.DefaultPath { // Any other path is a trial, whose state need not survive a boot.
 			initializer.InMemory = setup.Here
 		}
-		if !initializer.Yes {
-			initializer.In = Interactive(cmd.InOrStdin())
-		}
 	}
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return AsRoot(runInit(cmd.Context(), a, &initializer)) }
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (Result, error) {
+		if initializer.Repeated(cmd.Context()) {
+			return Result{}, nil
+		}
+		return Result{Changed: true}, AsRoot(runInit(cmd.Context(), a, &initializer))
+	})
 	cmd.Flags().StringVar(&initializer.Cluster, "cluster", "",
 		"`name` of the cluster: a-z, 0-9 and - (default: from the configuration, or home)")
 	cmd.Flags().StringVar(&initializer.Node, "node", "",
@@ -60,20 +66,26 @@ func initCommand(a *App, initializer setup.Init) *cobra.Command {
 
 // runInit creates the cluster, and then offers to point Kubernetes and the operator's kubeconfig at the virtual IP.
 func runInit(ctx context.Context, a *App, initializer *setup.Init) error {
-	if initializer.Repeated(ctx) {
-		return nil
-	}
 	defer initializer.End()
 	started, err := initializer.Run(ctx)
 	if err != nil {
 		return err
 	}
-	offerEndpoint(ctx, a, initializer, started)
-	if !started {
+	if err := offerEndpoint(ctx, a, initializer, started); err != nil || !started {
+		return err
+	}
+	if err := OfferKubeconfig(ctx, a, initializer); err != nil {
+		return err
+	}
+	return Welcome(ctx, a, initializer)
+}
+
+// endAtQuestion returns the error that ends `relevo init` if err is that of an unanswered question, and otherwise nil.
+func endAtQuestion(err error) error {
+	if !errors.Is(err, setup.ErrNoAnswer) {
 		return nil
 	}
-	OfferKubeconfig(ctx, a, initializer)
-	return Welcome(ctx, a, initializer)
+	return errors.New("the cluster was created, and the last question got no answer: `sudo relevo token create` lets other hosts join")
 }
 
 // Welcome prints the status of the new cluster, and the command with which other hosts join.

@@ -6,7 +6,7 @@ import (
 	"relevo.dev/relevo/agent/setup"
 )
 
-func newJoinCommand() *cobra.Command {
+func newJoinCommand(a *App) *cobra.Command {
 	var paths setup.Paths
 	join := setup.NewJoin()
 	cmd := &cobra.Command{
@@ -26,20 +26,21 @@ func newJoinCommand() *cobra.Command {
 			"its old cluster as soon as the new one has accepted it, and moves the old keys, state and\n" +
 			"configuration into a directory beside them. A master is refused.",
 		Args: cobra.MinimumNArgs(1), // a token may be typed with spaces
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if args[0] != "-" && !join.Yes {
-				join.In = Interactive(cmd.InOrStdin())
-			}
-			join.Out = cmd.OutOrStdout()
-			return AsRoot(join.Run(cmd.Context(), paths, args, cmd.InOrStdin()))
-		},
 	}
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (Result, error) {
+		join.Dialogue = a.Dialogue(cmd)
+		if args[0] == "-" {
+			join.In = nil
+		}
+		changed, err := join.Run(cmd.Context(), paths, args, Input(cmd))
+		return Result{Changed: changed}, AsRoot(err)
+	})
 	cmd.Flags().StringVar(&join.Node, "node", "", "`name` of this host in the cluster (default: from the configuration, or the host name)")
 	cmd.Flags().StringArrayVar(&join.Address, "address", nil, "`host[:port]` of a member, if mDNS does not reach it; can be repeated")
 	cmd.Flags().DurationVar(&join.Wait, "wait", join.Wait, "how long to look for members by mDNS")
 	cmd.Flags().BoolVar(&join.Leave, "leave-old", false, "leave the cluster of an earlier membership; its files are kept")
 	cmd.Flags().BoolVar(&join.Candidate, "candidate", false, "make this host a candidate, even if parts of the control plane are missing")
-	cmd.Flags().BoolVarP(&join.Yes, "yes", "y", false, "do not ask, and change the settings of k3s and the kubelet that need it")
+	cmd.Flags().BoolP("yes", "y", false, "do not ask, and change the settings of k3s and the kubelet that need it")
 	cmd.Flags().BoolVar(&join.NoStart, "no-start", false, "do not start the agent")
 	addPathFlags(cmd, &paths, true)
 	return cmd

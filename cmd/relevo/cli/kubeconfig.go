@@ -32,27 +32,30 @@ func newKubernetesConfigCommand(a *App) *cobra.Command {
 	}
 	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")
 	mend := cmd.Flags().Bool("mend", false, "point ~/.kube/config at the virtual IP")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (Result, error) {
 		if os.Geteuid() != 0 {
-			return errors.New("only root may read the credentials of Kubernetes' administrator: run it with sudo")
+			return Result{}, errors.New("only root may read the credentials of Kubernetes' administrator: run it with sudo")
 		}
 		cfg, err := config.LoadForPeople(*path)
 		if err != nil {
-			return err
+			return Result{}, err
 		}
 		admin, err := loadKubeAdmin(cfg, identityReader(cfg, holdsLease()))
 		if err != nil {
-			return err
+			return Result{}, err
 		}
 		if *mend {
 			return runRepair(cmd.Context(), a, cfg, admin)
 		}
 		text, err := admin.Kubeconfig(cfg.Cluster)
-		if err == nil {
+		if err == nil && !a.ForScript() {
 			_, err = a.Stdout.Write(text)
 		}
-		return err
-	}
+		if err != nil {
+			return Result{}, err
+		}
+		return Result{Details: map[string]string{"kubeconfig": string(text)}}, nil
+	})
 	return cmd
 }
 

@@ -35,12 +35,13 @@ const (
 )
 
 // OfferKubeconfig offers to point the kubeconfigs on a new master at the virtual IP. The agent must run, since it
-// assigns that address. A failure is printed and not returned, since the cluster exists by then.
-func OfferKubeconfig(ctx context.Context, a *App, initializer *setup.Init) {
+// assigns that address. A failure is printed and not returned, since the cluster exists by then. Only an
+// unanswered question ends the command.
+func OfferKubeconfig(ctx context.Context, a *App, initializer *setup.Init) error {
 	path := initializer.Config
 	cfg, err := config.Load(path)
 	if err != nil || cfg.Candidate == nil || cfg.Candidate.VIP == nil {
-		return
+		return nil
 	}
 	admin, err := loadKubeAdmin(cfg, identityReader(cfg, true))
 	if err == nil {
@@ -53,16 +54,18 @@ func OfferKubeconfig(ctx context.Context, a *App, initializer *setup.Init) {
 	if err != nil {
 		initializer.Say("kubectl cannot use the virtual IP yet: %s.\nWhen it can, `%s` makes ~/.kube/config name it.\n",
 			sanitize.Printable(err.Error()), repairCommand)
-		return
+		return nil
 	}
 	dialogue := setup.Dialogue{In: initializer.In, Yes: initializer.Yes, Out: initializer.Out}
 	repairer := kubeconfigRepairer{admin: admin, node: cfg.Node, out: initializer.Out, confirm: dialogue.Agreed}
 	if initializer.In == nil && !initializer.Yes {
 		repairer.confirm = func(string) (bool, error) { return false, nil }
 	}
-	if err := repairer.repairAll(kubeconfig.Owners(a.Env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind); err != nil {
+	err = repairer.repairAll(kubeconfig.Owners(a.Env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind)
+	if err != nil && !errors.Is(err, setup.ErrNoAnswer) {
 		initializer.Say("%s.\n", sanitize.PrintableLines(err.Error()))
 	}
+	return endAtQuestion(err)
 }
 
 // AwaitVIPCertificate waits up to a minute until the API server's certificate covers the virtual IP: k3s serves its old
@@ -80,13 +83,17 @@ func AwaitVIPCertificate(ctx context.Context, configPath string) {
 }
 
 // runRepair carries out `relevo kubernetes config --mend`.
-func runRepair(ctx context.Context, a *App, cfg *config.Config, admin KubeAdmin) error {
+func runRepair(ctx context.Context, a *App, cfg *config.Config, admin KubeAdmin) (result Result, err error) {
 	if err := verifyVIPCertificate(ctx, admin.server(), admin); err != nil {
-		return fmt.Errorf("nothing was changed, since kubectl could not use the virtual IP: %w; "+
+		return result, fmt.Errorf("nothing was changed, since kubectl could not use the virtual IP: %w; "+
 			"`sudo relevo doctor` on the master tells what to do", err)
 	}
-	repairer := kubeconfigRepairer{admin: admin, node: cfg.Node, out: a.Stdout, confirm: func(string) (bool, error) { return true, nil }}
-	return repairer.repairAll(kubeconfig.Owners(a.Env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind)
+	repairer := kubeconfigRepairer{admin: admin, node: cfg.Node, out: a.Stdout, confirm: func(string) (bool, error) {
+		result.Changed = true // It is asked only about a file that has to change.
+		return true, nil
+	}}
+	err = repairer.repairAll(kubeconfig.Owners(a.Env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind)
+	return result, err
 }
 
 // verifyVIPCertificate returns an error unless the API server at the URL server presents a certificate from the
@@ -129,6 +136,8 @@ func (r kubeconfigRepairer) repairAll(users []kubeconfig.Owner, kind config.Kind
 		path := filepath.Join(user.Home, ".kube", "config")
 		err := user.Do(func() error { return r.repair(path) })
 		switch {
+		case errors.Is(err, setup.ErrNoAnswer):
+			return err
 		case errors.Is(err, fs.ErrNotExist) || errors.Is(err, kubeconfig.ErrOtherClusters):
 			if i == 0 {
 				r.printf("%s does not name this cluster. This writes one that does, and keeps an old one beside it:\n\n  %s\n",

@@ -1,15 +1,12 @@
 package cli
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/setup"
@@ -33,16 +30,4 @@ func AsRoot(err error) error {
 		return fmt.Errorf("%w; run it with sudo", err)
 	}
 	return err
-}
-
-// Interactive returns a reader for answers if in is a terminal, else nil.
-func Interactive(in io.Reader) *bufio.Reader {
-	f, ok := in.(*os.File)
-	if !ok {
-		return nil
-	}
-	if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err != nil {
-		return nil
-	}
-	return bufio.NewReader(f)
 }

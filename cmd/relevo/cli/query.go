@@ -149,6 +149,9 @@ func (q *query) watch(ctx context.Context, a *App, c *api.Client, format Format,
 
 // Client returns a client of the agent on this host, or with --context of one on the network.
 func (a *App) Client() (*api.Client, error) {
+	if a.Connect != nil {
+		return a.Connect(), nil
+	}
 	if a.Context == "" {
 		c := api.NewClient(a.Socket)
 		if a.Socket == config.DefaultSocket {

@@ -1,11 +1,9 @@
 package cli
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -20,7 +19,6 @@ func newRecoverCommand(a *App) *cobra.Command {
 	var lost []string
 	var yes bool
 	req := api.Order{Verb: api.VerbRecover}
-	format := FormatTable
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "Recover from a permanent loss of quorum",
@@ -42,57 +40,67 @@ func newRecoverCommand(a *App) *cobra.Command {
 	flags.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")
 	flags.StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
 	wait := addWaitFlag(cmd, 2*time.Minute)
-	flags.VarP(&format, "output", "o", "with --dry-run: table, json or yaml")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (Result, error) {
 		if yes != (len(lost) > 0) && !req.DryRun {
-			return errors.New("use --lost and --yes together: --lost names the lost hosts, --yes confirms that they are off for good")
+			return Result{}, errors.New("use --lost and --yes together: --lost names the lost hosts, --yes confirms that they are off for good")
 		}
 		req.By = a.Env("SUDO_USER")
 		c, err := a.Client()
 		if err != nil {
-			return err
+			return Result{}, err
 		}
 		defer c.Close()
-		plan, err := planRecovery(cmd.Context(), c, req)
+		req.To = strings.Join(lost, ",")
+		planned, err := planRecovery(cmd.Context(), c, req)
 		if err != nil {
-			return err
+			return Result{}, err
 		}
+		plan := *planned.Plan
+		if planned.Unchanged {
+			_, err := a.ShowDone(planned, nil)
+			return Result{Details: plan}, err
+		}
+		result := Result{Changed: plan.Possible, Details: plan}
 		conclusion := fmt.Sprintf("This host can continue without %s, as the only voter.", strings.Join(plan.Lost, ", "))
 		if !plan.Possible {
 			conclusion = "The recovery would be refused."
 		}
-		if err := a.printPlan(plan, format, conclusion); err != nil || req.DryRun {
-			return err
+		a.showPlan(plan, conclusion)
+		if req.DryRun {
+			return result, nil
 		}
-		a.Code = ExitOK // The exit code that printPlan sets is for a dry run only.
+		a.Code = ExitOK // The exit code that showPlan sets is for a dry run only.
 		if !plan.Possible {
-			return fmt.Errorf("nothing was changed: %s; the list above says what to do: try again after that",
+			return result, fmt.Errorf("nothing was changed: %s; the list above says what to do: try again after that",
 				strings.Join(plan.Wrong(), "; "))
 		}
 		if !yes {
-			if lost, err = askLostNames(a.Stdout, Interactive(cmd.InOrStdin()), plan.Lost); err != nil {
-				return err
+			if lost, err = askLostNames(a.Dialogue(cmd), plan.Lost); err != nil {
+				return Result{}, err
 			}
 		}
 		slices.Sort(lost)
 		req.To = strings.Join(lost, ",")
-		return a.runRecovery(cmd.Context(), c, req, plan, wait)
-	}
+		if err := a.runRecovery(cmd.Context(), c, req, plan, wait); err != nil {
+			return Result{}, err
+		}
+		return result, nil
+	})
 	return cmd
 }
 
-// planRecovery sends the recovery request as a dry run, and returns the agent's plan.
-func planRecovery(ctx context.Context, c *api.Client, req api.Order) (api.Plan, error) {
+// planRecovery sends the recovery request as a dry run, and returns the agent's answer, which has a plan.
+func planRecovery(ctx context.Context, c *api.Client, req api.Order) (api.Done, error) {
 	req.DryRun = true
 	done, err := c.Do(ctx, req)
 	if err != nil {
-		return api.Plan{}, err
+		return done, err
 	}
 	if done.Plan == nil {
-		return api.Plan{}, errors.New("the agent on this host does not support `relevo recover`: " +
+		return done, errors.New("the agent on this host does not support `relevo recover`: " +
 			"upgrade relevo here, then `sudo systemctl restart relevo`")
 	}
-	return *done.Plan, nil
+	return done, nil
 }
 
 // runRecovery sends the confirmed recovery request. If the plan has a new master, it waits for it and prints what the
@@ -118,18 +126,16 @@ func (a *App) runRecovery(ctx context.Context, c *api.Client, req api.Order, pla
 	return nil
 }
 
-// askLostNames has the operator type the names of the lost hosts, which confirms that they are off for good. If in is
-// nil, it returns an error that shows how to confirm the names in want with flags.
-func askLostNames(out io.Writer, in *bufio.Reader, want []string) ([]string, error) {
-	if in == nil {
+// askLostNames has the operator type the names of the lost hosts, which confirms that they are off for good. If there
+// is nobody to ask, it returns an error that shows how to confirm the names in want with flags.
+func askLostNames(d setup.Dialogue, want []string) ([]string, error) {
+	if d.In == nil {
 		return nil, fmt.Errorf("there is no terminal to ask on: use --lost %s --yes to confirm that these hosts are off for good",
 			sanitize.Printable(strings.Join(want, ",")))
 	}
-	fmt.Fprint(out, "\nIf they are off and will not come back as they are, type their names: ")
-	line, err := in.ReadString('\n')
-	if err != nil && line == "" {
-		return nil, fmt.Errorf("nothing was changed: no name was typed: %w; "+
-			"run `sudo relevo recover` again, and type the names that it shows", err)
+	line, err := d.Prompt("\nIf they are off and will not come back as they are, type their names")
+	if err != nil {
+		return nil, fmt.Errorf("nothing was changed: %w", err)
 	}
 	names := strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(", \n\r\t", r) })
 	if len(names) == 0 {

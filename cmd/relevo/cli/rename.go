@@ -20,19 +20,22 @@ func newRenameCommand(a *App) *cobra.Command {
 			"Its names in Linux and Kubernetes do not change.\n\n" +
 			"The master cannot be renamed, and neither can a host whose vote cannot be replaced now.",
 		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if a.Context != "" {
-				return errors.New("--context does not work here: run `sudo relevo rename` on the host itself")
-			}
-			c, err := a.Client()
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			rename.Agent = setup.Agent{Client: c, By: a.Env("SUDO_USER")}
-			return AsRoot(rename.Run(cmd.Context(), cmd.OutOrStdout(), paths, args[0]))
-		},
 	}
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (Result, error) {
+		if a.Context != "" {
+			return Result{}, errors.New("--context does not work here: run `sudo relevo rename` on the host itself")
+		}
+		if rename.Repeated(cmd.OutOrStdout(), paths, args[0]) {
+			return Result{}, nil
+		}
+		c, err := a.Client()
+		if err != nil {
+			return Result{}, err
+		}
+		defer c.Close()
+		rename.Agent = setup.Agent{Client: c, By: a.Env("SUDO_USER")}
+		return Result{Changed: true}, AsRoot(rename.Run(cmd.Context(), cmd.OutOrStdout(), paths, args[0]))
+	})
 	cmd.Flags().StringArrayVar(&rename.Address, "address", nil,
 		"`host[:port]` of a member (default: the members that this host knows); can be repeated")
 	addPathFlags(cmd, &paths, true)

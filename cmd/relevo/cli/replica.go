@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -44,28 +45,28 @@ func newReplicaCommand(a *App) *cobra.Command {
 func (check replicaCheck) command(a *App) *cobra.Command {
 	cmd := &cobra.Command{Use: check.use, Short: check.short, Long: check.long, Args: cobra.MaximumNArgs(1)}
 	req := api.Order{Verb: check.verb}
-	out := FormatTable
-	cmd.Flags().VarP(&out, "output", "o", "table, json or yaml")
 	if check.compareOnly != "" {
 		cmd.Flags().BoolVar(&req.Keep, "compare-only", false, check.compareOnly)
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (Result, error) {
 		if len(args) > 0 {
 			req.To = args[0]
 		}
 		done, err := a.SendRequest(cmd.Context(), req)
 		if err != nil {
-			return err
+			return Result{}, err
 		}
 		if check.failed(done) {
 			a.Code = ExitDegraded
 		}
-		return a.Print(out, done, func(p *Printer) {
+		a.Show(func(p *Printer) {
 			for line := range strings.Lines(done.Text) {
 				p.Text("%s", strings.TrimSuffix(line, "\n"))
 			}
 		})
-	}
+		replaced := slices.ContainsFunc(done.Verified, func(v api.Verification) bool { return v.Healing })
+		return Result{Changed: replaced, Details: done}, nil
+	})
 	return cmd
 }
 

@@ -40,6 +40,10 @@ type App struct {
 	stdin          *os.File
 	topInterval    time.Duration // how often top refreshes; 0 = defaultTopInterval; set by tests
 
+	// Connect replaces the socket in tests whose agents have none.
+	Connect func() *api.Client
+
+	format     Format      // --output of a command that changes something
 	lastClient *api.Client // what Client returned last; it knows the cluster's time
 	Socket     string
 	Context    string // a credential file for a remote cluster; "" = use the socket
@@ -54,6 +58,9 @@ func Run(ctx context.Context, args []string, a *App) int {
 		a.registerCompletions(root)
 	}
 	root.SetArgs(append([]string{}, args...)) // nil would mean os.Args to cobra
+	if a.stdin != nil {
+		root.SetIn(a.stdin)
+	}
 	root.SetOut(a.Stdout)
 	root.SetErr(a.Stderr)
 	root.SetContext(ctx)
@@ -158,7 +165,7 @@ func NewRootCommand(a *App) *cobra.Command {
 func coreGroups(a *App) []Group {
 	return []Group{
 		{ID: "start", Title: "Create a cluster, and add hosts:", Commands: []*cobra.Command{
-			newInitCommand(a), newTokenCommand(a), newJoinCommand(), newInviteCommand(a),
+			newInitCommand(a), newTokenCommand(a), newJoinCommand(a), newInviteCommand(a),
 		}},
 		{ID: "look", Title: "Inspect the cluster:", Commands: []*cobra.Command{
 			newStatusCommand(a), newMembersCommand(a), newServicesCommand(a), newHealthCommand(a), newTopCommand(a),

@@ -21,10 +21,11 @@ func newRotateCommand(a *App) *cobra.Command {
 		{"gossip-key", "Rotate the gossip key on all members"},
 		{"tokens", "Revoke all tokens that were created so far"},
 	} {
-		rotate := func(cmd *cobra.Command, _ []string) error {
-			return a.PrintDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbRotate, To: secret.name}))
-		}
-		cmd.AddCommand(&cobra.Command{Use: secret.name, Short: secret.short, Args: cobra.NoArgs, RunE: rotate})
+		rotate := &cobra.Command{Use: secret.name, Short: secret.short, Args: cobra.NoArgs}
+		rotate.RunE = a.Changing(rotate, func(cmd *cobra.Command, _ []string) (Result, error) {
+			return a.ShowDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbRotate, To: secret.name}))
+		})
+		cmd.AddCommand(rotate)
 	}
 	cmd.AddCommand(newRotateCACommand(a), QueryCommand[api.Rotation]{
 		Use:   "status",
@@ -53,18 +54,18 @@ func newRotateCACommand(a *App) *cobra.Command {
 	cmd.Flags().BoolVar(&request.Finish, "finish", false, "finish a rotation that waits for members; they have to join again with a token")
 	cancel := cmd.Flags().Bool("cancel", false, "roll back a rotation that has just begun")
 	cmd.Flags().BoolVar(&request.Force, "force", false, "with --finish: also leave out members that are online")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (Result, error) {
 		if request.Force && !request.Finish {
-			return errors.New("--force works only together with --finish: add that, or leave --force out")
+			return Result{}, errors.New("--force works only together with --finish: add that, or leave --force out")
 		}
 		if *cancel && request.Finish {
-			return errors.New("--finish completes a change, --cancel undoes it: use only one of them")
+			return Result{}, errors.New("--finish completes a change, --cancel undoes it: use only one of them")
 		}
 		if *cancel {
 			request.Verb = api.VerbRotateCancel
 		}
-		return a.PrintDone(a.SendRequest(cmd.Context(), request))
-	}
+		return a.ShowDone(a.SendRequest(cmd.Context(), request))
+	})
 	return cmd
 }
 

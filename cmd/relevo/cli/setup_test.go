@@ -17,6 +17,7 @@ import (
 
 // box holds the files of one host.
 type box struct {
+	result *bytes.Buffer // gets what -o json prints
 	t      *testing.T
 	dir    string
 	socket string // socket of an agent
@@ -31,18 +32,19 @@ func (b box) relevo(stdin string, args ...string) (string, error) {
 	b.t.Helper()
 	f := setup.NewInit()
 	f.Neighbours, f.Try = nil, nil
-	cmd := initCommand(&App{Env: func(string) string { return "" }}, f)
+	var out bytes.Buffer
+	a := &App{Socket: b.socket, Stdout: b.result, Stderr: &out, Env: func(string) string { return "" }}
+	cmd := initCommand(a, f)
 	switch args[0] {
 	case "invite":
-		cmd = newInviteCommand(&App{Socket: b.socket, Env: func(string) string { return "" }})
+		cmd = newInviteCommand(a)
 	case "join":
-		cmd = newJoinCommand()
+		cmd = newJoinCommand(a)
 	}
 	args = append(args[1:], "--config", b.path("etc/relevo.yaml"), "--pki-dir", b.path("etc/pki"), "--gossip-key-file", b.path("etc/gossip.key"))
 	if cmd.Flags().Lookup("data-dir") != nil {
 		args = append(args, "--data-dir", b.path("lib"))
 	}
-	var out bytes.Buffer
 	cmd.SetOut(&out)
 	cmd.SetErr(&out)
 	cmd.SetIn(strings.NewReader(stdin))
@@ -121,6 +123,23 @@ func TestInitInviteJoin(t *testing.T) {
 	if out := c.must("", "join", file); !strings.Contains(out, "Delete "+file) {
 		t.Errorf("%s", out)
 	}
+}
+
+// TestSetupForScripts: init and join print only their result, and the second run changes nothing.
+func TestSetupForScripts(t *testing.T) {
+	first, second := newBox(t), newBox(t)
+	twice := func(b box, stdin string, args ...string) {
+		t.Helper()
+		for _, want := range []string{"true", "false"} {
+			var out bytes.Buffer
+			b.result = &out
+			if b.must(stdin, append(args, "-o", "json")...); out.String() != "{\n  \"changed\": "+want+"\n}\n" {
+				t.Errorf("%s prints %s, want changed: %s", args[0], &out, want)
+			}
+		}
+	}
+	twice(first, "", "init", "--cluster", "home", "--node", "n1")
+	twice(second, first.must("", "invite", "n2"), "join", "-")
 }
 
 func TestTrustRefuses(t *testing.T) {

@@ -10,12 +10,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 func newSwitchoverCommand(a *App) *cobra.Command {
 	req := api.Order{Verb: api.VerbSwitchover}
-	format := FormatTable
 	cmd := &cobra.Command{
 		Use:   "switchover",
 		Short: "Make a standby the master, without data loss",
@@ -31,48 +29,51 @@ func newSwitchoverCommand(a *App) *cobra.Command {
 	flags.StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
 	flags.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")
 	wait := addWaitFlag(cmd, time.Minute)
-	flags.VarP(&format, "output", "o", "with --dry-run: table, json or yaml")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (Result, error) {
 		req.By = a.Env("SUDO_USER")
 		c, err := a.Client()
 		if err != nil {
-			return err
+			return Result{}, err
 		}
 		defer c.Close()
 		begin := a.Now()
 		done, err := c.Do(cmd.Context(), req)
 		switch {
 		case err != nil:
-			return err
+			return Result{}, err
 		case req.DryRun && done.Plan == nil:
-			return errors.New("the master's agent does not support --dry-run: upgrade relevo on the master")
+			return Result{}, errors.New("the master's agent does not support --dry-run: upgrade relevo on the master")
 		case req.DryRun:
 			plan := *done.Plan
 			conclusion := fmt.Sprintf("A switchover from %s to %s is possible.", plan.From, plan.To)
 			if !plan.Possible {
 				conclusion = fmt.Sprintf("A switchover from %s to %s would be refused.", plan.From, Dash(plan.To))
 			}
-			return a.printPlan(plan, format, conclusion)
+			if done.Unchanged {
+				conclusion = done.Text + "."
+			}
+			a.showPlan(plan, conclusion)
+			return Result{Changed: plan.Possible && !done.Unchanged, Details: plan}, nil
 		}
-		fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
+		result, err := a.ShowDone(done, nil)
 		if wait.disabled() {
-			return nil
+			return result, err
 		}
-		master, err := wait.awaitMaster(cmd.Context(), c.Status, done.Term, a.Stderr)
-		if err != nil {
-			return err
+		master, err := wait.awaitOutcome(cmd.Context(), c, done, a.Stderr)
+		if err != nil || done.Unchanged {
+			return result, err
 		}
 		took := a.Now().Sub(begin).Round(100 * time.Millisecond)
 		if done.Plan != nil && master.Node == done.Plan.From {
-			return oldMasterReturnedError(cmd.Context(), c, done, master, took)
+			return result, oldMasterReturnedError(cmd.Context(), c, done, master, took)
 		}
 		if req.To != "" && master.Node != req.To {
-			return fmt.Errorf("%s did not become the master%s; %s is the master in term %d, after %v; `relevo history` shows more",
+			return result, fmt.Errorf("%s did not become the master%s; %s is the master in term %d, after %v; `relevo history` shows more",
 				req.To, whyTermLost(cmd.Context(), c, req.To, done.Term), master.Node, master.Term, took)
 		}
 		a.PrintMaster(master, begin)
-		return nil
-	}
+		return result, nil
+	})
 	return cmd
 }
 
@@ -91,12 +92,12 @@ func whyTermLost(ctx context.Context, c *api.Client, node string, oldTerm uint64
 	return ""
 }
 
-// printPlan prints every check of a dry run, and the conclusion.
-func (a *App) printPlan(plan api.Plan, out Format, conclusion string) error {
+// showPlan prints every check of a dry run, and the conclusion.
+func (a *App) showPlan(plan api.Plan, conclusion string) {
 	if !plan.Possible {
 		a.Code = ExitDegraded
 	}
-	return a.Print(out, plan, func(p *Printer) {
+	a.Show(func(p *Printer) {
 		var found []api.Finding
 		for _, c := range plan.Checks {
 			found = append(found, api.Finding{Check: c.Check, Result: c.Result, What: c.What, Do: c.Do})

@@ -55,7 +55,7 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 		}
 		return fmt.Errorf("--replace %s lets a new host take the name and the vote of %[1]s: leave --node, NAME and --guest out", replace)
 	}
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (Result, error) {
 		deployable := false
 		if replace != "" {
 			spec.Node = replace
@@ -63,31 +63,33 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 			deployable = a.checkReplacement(cmd.Context(), replace)
 		}
 		if spec.Uses < 1 {
-			return fmt.Errorf("--uses %d: such a token would let no host in; "+
+			return Result{}, fmt.Errorf("--uses %d: such a token would let no host in; "+
 				"leave --uses out for one host, or write how many: `relevo token create --uses 3`", spec.Uses)
 		}
 		if time.Duration(ttl) < time.Second {
-			return fmt.Errorf("--ttl: %v is too short, since a token is valid for at least 1s: use more, or leave --ttl out for a day",
+			return Result{}, fmt.Errorf("--ttl: %v is too short, since a token is valid for at least 1s: use more, or leave --ttl out for a day",
 				time.Duration(ttl))
 		}
 		if err := a.checkNameIsFree(cmd.Context(), spec); err != nil {
-			return err
+			return Result{}, err
 		}
 		if err := a.prepareReplacement(cmd, replace, flags); err != nil {
-			return err
+			return Result{}, err
 		}
 		spec.TTL = time.Duration(ttl).Seconds()
 		done, err := a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbTokenCreate, Token: &spec})
 		if err != nil {
-			return err
+			return Result{}, err
 		}
-		if *quiet {
+		switch {
+		case a.ForScript():
+		case *quiet:
 			fmt.Fprintln(a.Stdout, sanitize.Printable(done.Token))
-			return nil
+		default:
+			a.printJoinInstructions(done, spec, deployable)
 		}
-		a.printJoinInstructions(done, spec, deployable)
-		return nil
-	}
+		return resultOf(done), nil
+	})
 	return cmd
 }
 
@@ -143,16 +145,16 @@ func newTokenRevokeCommand(a *App) *cobra.Command {
 		Args:  cobra.MaximumNArgs(1),
 	}
 	all := cmd.Flags().Bool("all", false, "revoke all tokens that were created so far")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (Result, error) {
 		request := api.Order{Verb: api.VerbTokenRevoke}
 		switch {
 		case len(args) == 1 && !*all:
 			request.To = args[0]
 		case len(args) == 1 || !*all:
-			return errors.New("name one token by its ID from `relevo token list`, or use --all")
+			return Result{}, errors.New("name one token by its ID from `relevo token list`, or use --all")
 		}
-		return a.PrintDone(a.SendRequest(cmd.Context(), request))
-	}
+		return a.ShowDone(a.SendRequest(cmd.Context(), request))
+	})
 	return cmd
 }
 

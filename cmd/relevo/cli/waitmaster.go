@@ -86,6 +86,19 @@ func (w *masterWait) awaitMaster(ctx context.Context, status statusFunc, oldTerm
 	}
 }
 
+// awaitOutcome waits for the master that follows from the answer to a request. If that has changed nothing, it is the
+// present one, which may still be starting.
+func (w *masterWait) awaitOutcome(ctx context.Context, c *api.Client, done api.Done, progress io.Writer) (*api.Master, error) {
+	if !done.Unchanged {
+		return w.awaitMaster(ctx, c.Status, done.Term, progress)
+	}
+	master, err := w.awaitMaster(ctx, c.Status, done.Term-1, progress)
+	if err == nil && done.Plan != nil && master.Node != done.Plan.To {
+		err = fmt.Errorf("%s has not stayed the master, and %s has taken over: `relevo history` shows why", done.Plan.To, master.Node)
+	}
+	return master, err
+}
+
 // statusFunc fetches the cluster's status, as [api.Client.Status] does.
 type statusFunc = func(context.Context) (api.Status, error)
 

@@ -17,7 +17,6 @@ import (
 	"relevo.dev/relevo/agent/addons/backup/job"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/cmd/relevo/cli"
 )
 
@@ -47,77 +46,87 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 	var path string
 	var recipients []string
 	var nightly, applications bool
-	out := cli.FormatTable
 	f := cmd.Flags()
 	f.StringArrayVarP(&recipients, "recipient", "r", nil, "encrypt it to this public `key`, age1… (default: backup.recipients)")
 	f.BoolVar(&applications, "applications", false, "also write a file with each application's data (default: backup.applications)")
-	f.BoolVar(&nightly, "nightly", false, "do not ask: write one into this folder every night")
+	f.BoolVar(&nightly, "nightly", false, "do not ask: write one into this folder every night; if that is set up already, write none now")
 	f.BoolVar(&w.NoStart, "no-start", false, "skip the restore test")
 	f.BoolVar(&w.Scheduled, "scheduled", false, "do as at night: start it only if that is due, and prune older ones")
 	f.StringVar(&path, "config", config.DefaultPath, "configuration `file`")
-	f.VarP(&out, "output", "o", "table, json or yaml")
-	yes := cmd.Flags().BoolP("yes", "y", false, "do not ask; only --nightly schedules backups")
-	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+	f.BoolP("yes", "y", false, "do not ask; only --nightly schedules backups")
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (_ cli.Result, err error) {
 		if w.Config, err = ownConfig(a, path); err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		configured := w.Config.Backup
 		if w.Folder, err = backupDirectory(cmd, w.Config, path, args); err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		for i, r := range recipients {
 			if recipients[i], err = config.Recipient(r); err != nil {
-				return fmt.Errorf("--recipient %w", err)
+				return cli.Result{}, fmt.Errorf("--recipient %w", err)
 			}
 			w.Config.Backup.Recipients = recipients
 		}
 		if err := config.CheckRecipientMix(recipients); err != nil {
-			return fmt.Errorf("--recipient: %w", err)
+			return cli.Result{}, fmt.Errorf("--recipient: %w", err)
 		}
 		conf := &w.Config.Backup
 		if conf.Folder = w.Folder; f.Changed("applications") {
 			conf.Applications = applications
 		}
 		same := configured.Folder == conf.Folder && slices.Equal(configured.Recipients, conf.Recipients) && configured.Applications == conf.Applications
+		if nightly && same && configured.Every > 0 && !w.Scheduled { // One more would be kept for ever, as a manual backup.
+			a.Show(func(p *cli.Printer) {
+				p.Text("This host writes such backups into %s already. `sudo relevo backup` writes one now.", w.Folder)
+			})
+			a.SayUnchanged()
+			return cli.Result{}, nil
+		}
 		if w.Agent, err = a.Client(); err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		defer w.Agent.Close()
 		if w.By = a.Env("SUDO_USER"); w.Scheduled && w.By == "" {
 			w.By = backup.Scheduler
 		}
-		d := setup.Dialogue{Yes: nightly, Out: a.Stderr}
-		if !*yes && !w.Scheduled && out == cli.FormatTable {
-			d.In = cli.Interactive(cmd.InOrStdin())
+		d := a.Dialogue(cmd)
+		d.Yes = nightly
+		d.Out = a.Stderr
+		if w.Scheduled {
+			d.In = nil
 		}
 		w.Attended = d.In != nil
 		progress := a.NewProgress()
 		w.Progress = progress
 		written, err := w.Run(cmd.Context())
 		if progress.End(); err != nil {
-			return cli.AsRoot(err)
+			return cli.Result{}, cli.AsRoot(err)
 		}
 		if !written.Good() || !written.Started() && !w.NoStart && !w.Scheduled || conf.Applications && written.Lacks != "" {
 			a.Code = cli.ExitDegraded
 		}
-		if err := a.Print(out, written, func(p *cli.Printer) { showWritten(p, written) }); err != nil {
-			return err
-		}
+		a.Show(func(p *cli.Printer) { showWritten(p, written) })
+		result := cli.Result{Changed: true, Details: written}
 		stored := false
 		if w.Attended && written.KeyUnstored { // a script's output ends up in logs
-			if stored, err = handOverKey(cmd.Context(), a, d); err != nil {
-				return err
+			key, err := job.MakeKey()
+			if err == nil {
+				stored, err = handOverKey(cmd.Context(), a, d, key)
+			}
+			if err != nil {
+				return result, err
 			}
 		}
 		if (w.Scheduled && !nightly) || same {
-			return nil
+			return result, nil
 		}
 		if configured.Folder != "" && configured.Folder != w.Folder {
 			d.In = nil
 		}
 		encrypted := written.Encrypted && (stored || !written.KeyAwaited)
-		return bootstrap.OfferNightly(cmd.Context(), d, path, *conf, configured, encrypted)
-	}
+		return result, bootstrap.OfferNightly(cmd.Context(), d, path, *conf, configured, encrypted)
+	})
 	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a), newBackupPruneCommand(a), newBackupKeyCommand(a), newBackupForgetCommand(a))
 	return cmd
 }

@@ -48,7 +48,7 @@ func readKeys(cmd *cobra.Command, flag, path string) (keys []archive.Key, err er
 	if strings.HasPrefix(strings.ToUpper(path), "AGE-SECRET-KEY-") {
 		return nil, fmt.Errorf("other users of this host can read a command line: give %s the name of a file, or - for the standard input", flag)
 	}
-	in := cmd.InOrStdin()
+	in := cli.Input(cmd)
 	if path != "-" {
 		file, err := os.Open(path)
 		if err != nil {

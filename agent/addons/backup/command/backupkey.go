@@ -36,34 +36,36 @@ func newBackupKeyCommand(a *cli.App) *cobra.Command {
 	}
 	copyFile := cmd.Flags().String("confirm", "", "`file` with your copy of the key; - = the standard input")
 	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (cli.Result, error) {
 		if _, err := ownConfig(a, *path); err != nil {
-			return err
+			return cli.Result{}, err
 		}
-		d := setup.Dialogue{In: cli.Interactive(cmd.InOrStdin()), Out: a.Stderr}
+		d := a.Dialogue(cmd)
+		d.Out = a.Stderr
 		if *copyFile == "" {
-			_, err := handOverKey(cmd.Context(), a, d)
-			return cli.AsRoot(err)
+			result, err := showKey(cmd.Context(), a, d)
+			return result, cli.AsRoot(err)
 		}
 		key, err := job.ReadKey()
 		if errors.Is(err, fs.ErrNotExist) {
-			return errors.New("this host has no key yet: `sudo relevo backup key` generates one")
+			return cli.Result{}, errors.New("this host has no key yet: `sudo relevo backup key` generates one")
 		}
 		if err != nil {
-			return cli.AsRoot(err)
+			return cli.Result{}, cli.AsRoot(err)
 		}
 		if isKeyFile(*copyFile) {
-			return errors.New("that file would be lost with this host: store the key elsewhere, and type `sudo relevo backup key --confirm FILE` with that copy")
+			return cli.Result{}, errors.New("that file would be lost with this host: store the key elsewhere, and type `sudo relevo backup key --confirm FILE` with that copy")
 		}
 		copies, err := readKeys(cmd, "--confirm", *copyFile)
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		if !hasKey(copies, key) {
-			return errOtherKey
+			return cli.Result{}, errOtherKey
 		}
-		return noteStored(cmd.Context(), a, d, key)
-	}
+		changed, err := noteStored(cmd.Context(), a, d, key)
+		return cli.Result{Changed: changed}, err
+	})
 	return cmd
 }
 
@@ -83,25 +85,38 @@ func hasKey(keys []archive.Key, key *age.X25519Identity) bool {
 	})
 }
 
-// handOverKey prints this host's key. At a terminal it asks for the owner's copy, and reports whether it got that.
-func handOverKey(ctx context.Context, a *cli.App, d setup.Dialogue) (stored bool, err error) {
+// showKey hands this host's key over, and generates it if there is none.
+func showKey(ctx context.Context, a *cli.App, d setup.Dialogue) (cli.Result, error) {
+	_, readErr := job.ReadKey()
 	key, err := job.MakeKey()
 	if err != nil {
-		return false, err
+		return cli.Result{}, err
 	}
+	result := cli.Result{Changed: readErr != nil, Details: map[string]string{"key": key.String()}}
+	if !a.ForScript() {
+		_, err = handOverKey(ctx, a, d, key)
+	}
+	return result, err
+}
+
+// handOverKey prints this host's key. At a terminal it asks for the owner's copy, and reports whether it got that.
+func handOverKey(ctx context.Context, a *cli.App, d setup.Dialogue, key *age.X25519Identity) (stored bool, err error) {
 	if _, err := fmt.Fprint(a.Stdout, job.KeyText(key)); err != nil {
 		return false, err
 	}
 	d.Say("Store this key away from the cluster and from the backup disk, for instance in a password manager.")
 	for d.In != nil {
-		fmt.Fprint(d.Out, "Paste its line AGE-SECRET-KEY-… from there, or press Enter to do that later: ")
-		line, _ := d.In.ReadString('\n') // the end of the input is an empty line
-		if line = strings.TrimSpace(line); line == "" {
+		line, err := d.Prompt("Paste its line AGE-SECRET-KEY-… from there, or press Enter to do that later")
+		if err != nil {
+			return false, err
+		}
+		if line == "" {
 			break
 		}
 		copies, err := archive.ParseKeys([]byte(line))
 		if hasKey(copies, key) {
-			return true, noteStored(ctx, a, d, key)
+			_, err := noteStored(ctx, a, d, key)
+			return true, err
 		}
 		if !strings.HasPrefix(line, "#") { // all lines of the key may be pasted
 			d.Say("  %v", cmp.Or(err, errOtherKey))
@@ -111,17 +126,22 @@ func handOverKey(ctx context.Context, a *cli.App, d setup.Dialogue) (stored bool
 	return false, nil
 }
 
-// noteStored tells the agent that the owner has the key.
-func noteStored(ctx context.Context, a *cli.App, d setup.Dialogue, key *age.X25519Identity) error {
+// noteStored tells the agent that the owner has the key, and reports whether that is news.
+func noteStored(ctx context.Context, a *cli.App, d setup.Dialogue, key *age.X25519Identity) (changed bool, err error) {
 	agent, err := a.Client()
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer agent.Close()
+	all, _ := agent.Backups(ctx) // The note reports an agent that does not answer.
+	if slices.ContainsFunc(all.Writers, func(w api.BackupWriter) bool { return w.StoredKey == key.Recipient().String() }) {
+		d.Say("That is the key, and relevo knows that you have it. Nothing was changed.")
+		return false, nil
+	}
 	if err := job.Note(ctx, agent, a.Env("SUDO_USER"), api.BackupNote{StoredKey: key.Recipient().String()}); err != nil {
-		return cli.AsRoot(err)
+		return false, cli.AsRoot(err)
 	}
 	d.Say("That is the key. Backups on a disk that others can read are encrypted to it.\n" +
 		"Earlier ones that are not encrypted stay readable until they are pruned, or you delete them.")
-	return nil
+	return true, nil
 }

@@ -8,7 +8,6 @@ import (
 
 	"relevo.dev/relevo/agent/addons/backup/job"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/cmd/relevo/cli"
 )
 
@@ -21,24 +20,22 @@ func newBackupPruneCommand(a *cli.App) *cobra.Command {
 			"this host wrote and that still have their checksums. It also works on a full disk.",
 		Args: cobra.MaximumNArgs(1),
 	}
-	out := cli.FormatTable
 	f := cmd.Flags()
 	dryRun := f.Bool("dry-run", false, "show the plan, and change nothing")
-	yes := f.BoolP("yes", "y", false, "do not ask")
+	f.BoolP("yes", "y", false, "do not ask")
 	path := f.String("config", config.DefaultPath, "configuration `file`")
-	f.VarP(&out, "output", "o", "table, json or yaml")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (cli.Result, error) {
 		cfg, err := ownConfig(a, *path)
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		dir, err := backupDirectory(cmd, cfg, *path, args)
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		agent, err := a.Client()
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		defer agent.Close()
 		progress := a.NewProgress()
@@ -46,23 +43,18 @@ func newBackupPruneCommand(a *cli.App) *cobra.Command {
 		w := job.Write{Agent: agent, Config: cfg, Folder: dir, By: a.Env("SUDO_USER"), Progress: progress}
 		plan, err := w.Prune(cmd.Context(), func(plan job.PrunePlan) (bool, error) {
 			progress.End()
-			d := setup.Dialogue{Yes: *yes, Out: a.Stdout}
-			if out == cli.FormatTable {
-				d.In = cli.Interactive(cmd.InOrStdin())
-				if err := a.Print(out, plan, func(p *cli.Printer) { showPrunePlan(p, plan) }); err != nil {
-					return false, err
-				}
-			}
+			a.Show(func(p *cli.Printer) { showPrunePlan(p, plan) })
 			if *dryRun || len(plan.Surplus) == 0 {
 				return false, nil
 			}
-			return d.Insisted("Delete " + cli.Count(len(plan.Surplus), "backup", "backups"))
+			return a.Dialogue(cmd).Insisted("Delete " + cli.Count(len(plan.Surplus), "backup", "backups"))
 		})
 		if err != nil {
-			return cli.AsRoot(err)
+			return cli.Result{}, cli.AsRoot(err)
 		}
-		return a.Print(out, plan, func(p *cli.Printer) { showPruned(p, plan.Pruned) })
-	}
+		a.Show(func(p *cli.Printer) { showPruned(p, plan.Pruned) })
+		return cli.Result{Changed: len(plan.Pruned) > 0 || (*dryRun && len(plan.Surplus) > 0), Details: plan}, nil
+	})
 	return cmd
 }
 

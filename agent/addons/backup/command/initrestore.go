@@ -23,6 +23,14 @@ func ExtendInit(a *cli.App, cmd *cobra.Command, f *setup.Init) {
 	cmd.Flags().BoolVar(&f.Force, "force", false, "with --restore: continue after a failed check of this host, unless it finds another master")
 	open := AddKeyFlag(a, cmd)
 	create := cmd.RunE
+	recreate := a.Changing(cmd, func(cmd *cobra.Command, _ []string) (cli.Result, error) {
+		file, progress, err := open(*backup)
+		if err != nil {
+			return cli.Result{}, err
+		}
+		defer progress.End()
+		return cli.Result{Changed: true}, cli.AsRoot(restoreInit(cmd.Context(), a, f, file))
+	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *backup == "" && f.Force {
 			return errors.New("--force applies only to --restore: leave it out")
@@ -30,12 +38,7 @@ func ExtendInit(a *cli.App, cmd *cobra.Command, f *setup.Init) {
 		if *backup == "" {
 			return create(cmd, args)
 		}
-		file, progress, err := open(*backup)
-		if err != nil {
-			return err
-		}
-		defer progress.End()
-		return cli.AsRoot(restoreInit(cmd.Context(), a, f, file))
+		return recreate(cmd, args)
 	}
 }
 
@@ -62,6 +65,8 @@ func restoreInit(ctx context.Context, a *cli.App, f *setup.Init, file *job.File)
 	a.PrintMaster(m, begin)
 	f.Say("Old kubeconfigs, kubelets and tokens work at the virtual IP. To use an old candidate as a standby again, join it anew.\n" +
 		"Accesses, logins of the web UI and nightly backups have to be set up again.\n")
-	cli.OfferKubeconfig(ctx, a, f)
+	if err := cli.OfferKubeconfig(ctx, a, f); err != nil {
+		return err
+	}
 	return cli.Welcome(ctx, a, f)
 }

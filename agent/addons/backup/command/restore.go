@@ -14,7 +14,6 @@ import (
 
 	"relevo.dev/relevo/agent/addons/backup/archive"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/cmd/relevo/cli"
 )
@@ -38,30 +37,31 @@ func NewRestoreCommand(a *cli.App) *cobra.Command {
 			"use `relevo backup open`. With --dry-run, exit code 3 means that the test has failed.",
 		Args: cobra.ExactArgs(1),
 	}
-	open, out, f := AddKeyFlag(a, cmd), cli.FormatTable, cmd.Flags()
+	open := AddKeyFlag(a, cmd)
+	f := cmd.Flags()
 	dryRun := f.Bool("dry-run", false, "show what would change, and change nothing")
-	yes := f.BoolP("yes", "y", false, "do not ask")
+	f.BoolP("yes", "y", false, "do not ask")
 	keys := f.Bool("with-keys", false, "also put back the control plane's keys and manifests; with k3s that is always done")
 	force := f.Bool("force", false, "restore even if the control plane does not start on the backup in the sandbox")
-	f.VarP(&out, "output", "o", "with --dry-run: table, json or yaml")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, in := cmd.Context(), cli.Interactive(cmd.InOrStdin())
-		if in == nil && !*yes && !*dryRun {
-			return errors.New("nothing was changed, since there is no terminal to ask on: run it with --dry-run, then with --yes")
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (cli.Result, error) {
+		ctx := cmd.Context()
+		dialogue := a.Dialogue(cmd)
+		if dialogue.In == nil && !dialogue.Yes && !*dryRun {
+			return cli.Result{}, errors.New("nothing was changed, since there is no terminal to ask on: run it with --dry-run, then with --yes")
 		}
 		file, progress, err := open(args[0])
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		defer progress.End()
 		agent, err := a.Client()
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		defer agent.Close()
 		contents, err := file.Verify(ctx)
 		if err != nil {
-			return cli.AsRoot(err)
+			return cli.Result{}, cli.AsRoot(err)
 		}
 		q := url.Values{api.ParamFor: {api.ForRestore}, api.ParamBy: {a.Env("SUDO_USER")}, api.ParamFile: {file.Path}}
 		if *dryRun {
@@ -75,7 +75,7 @@ func NewRestoreCommand(a *cli.App) *cobra.Command {
 		}
 		found, err := file.Examine(ctx, agent, q)
 		if progress.End(); err != nil {
-			return fmt.Errorf("nothing was changed: %w", err)
+			return cli.Result{}, fmt.Errorf("nothing was changed: %w", err)
 		}
 		q = maps.Clone(q)
 		q.Set(api.ParamNode, found.Node)
@@ -89,21 +89,26 @@ func NewRestoreCommand(a *cli.App) *cobra.Command {
 				"a claim that is not protected and was deleted since comes back without its data")
 		}
 		plan := restorePlan{contents.Manifest, found}
-		if err := a.Print(out, plan, func(p *cli.Printer) { showRestore(p, plan) }); err != nil || *dryRun {
+		a.Show(func(p *cli.Printer) { showRestore(p, plan) })
+		result := cli.Result{Changed: refusal == nil, Details: plan}
+		if *dryRun {
 			if !found.Rehearsal.OK {
 				a.Code = cli.ExitDegraded
 			}
-			return err
+			return result, nil
 		}
 		if refusal != nil {
-			return refusal
+			return result, refusal
 		}
-		if agreed, err := (setup.Dialogue{In: in, Yes: *yes, Out: a.Stdout}).Insisted("\nRestore it"); err != nil || !agreed {
+		if agreed, err := dialogue.Insisted("\nRestore it"); err != nil || !agreed {
 			q.Set(api.ParamCancel, "yes")
-			return errors.Join(errors.New("nothing was changed: answer yes to restore it"), err, restore(context.WithoutCancel(ctx), a, agent, q, progress))
+			return cli.Result{}, errors.Join(errors.New("nothing was changed: answer yes to restore it"), err, restore(context.WithoutCancel(ctx), a, agent, q, progress))
 		}
-		return restore(ctx, a, agent, q, progress)
-	}
+		if err := restore(ctx, a, agent, q, progress); err != nil {
+			return cli.Result{}, err
+		}
+		return result, nil
+	})
 	return cmd
 }
 

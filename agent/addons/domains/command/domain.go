@@ -39,14 +39,15 @@ func NewDomainCommand(a *cli.App) *cobra.Command {
 	}
 	cmd := list.Command(a)
 	list.Use, list.Short, list.Args = "list", "List the other domains, as `relevo domain` does", nil
-	cmd.AddCommand(newDomainInviteCommand(a), newDomainAcceptCommand(a), &cobra.Command{
+	revoke := &cobra.Command{
 		Use:   "revoke DOMAIN",
 		Short: "End the peering with a domain, or an invitation by its ID",
 		Args:  cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.PrintDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbDomainRevoke, To: args[0]}))
-		},
-	}, list.Command(a))
+	}
+	revoke.RunE = a.Changing(revoke, func(cmd *cobra.Command, args []string) (cli.Result, error) {
+		return a.ShowDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbDomainRevoke, To: args[0]}))
+	})
+	cmd.AddCommand(newDomainInviteCommand(a), newDomainAcceptCommand(a), revoke, list.Command(a))
 	return cmd
 }
 
@@ -65,16 +66,18 @@ func newDomainInviteCommand(a *cli.App) *cobra.Command {
 	cmd.Flags().Var(&ttl, "ttl", "how long it is valid: 30m, 12h, 7d")
 	name := cmd.Flags().String("as", "", asUsage)
 	at := cmd.Flags().StringSlice("at", nil, "`host:port` that a router forwards to a host's peer port (default: the hosts' addresses)")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (cli.Result, error) {
 		spec := api.DomainSpec{TTL: max(1, time.Duration(ttl).Seconds()), At: *at} // 0 would mean a day
 		done, err := a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbDomainInvite, To: *name, Domain: &spec})
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
-		fmt.Fprintln(a.Stdout, sanitize.Printable(done.Token))
-		fmt.Fprintf(a.Stderr, "\nIn the other domain, type `sudo relevo domain accept` and this line after it.\n%s\n", sanitize.Printable(done.Text))
-		return nil
-	}
+		if !a.ForScript() {
+			fmt.Fprintln(a.Stdout, sanitize.Printable(done.Token))
+			fmt.Fprintf(a.Stderr, "\nIn the other domain, type `sudo relevo domain accept` and this line after it.\n%s\n", sanitize.Printable(done.Text))
+		}
+		return cli.Result{Changed: true, Details: done}, nil
+	})
 	return cmd
 }
 
@@ -87,21 +90,21 @@ func newDomainAcceptCommand(a *cli.App) *cobra.Command {
 		Args: cobra.MinimumNArgs(1),
 	}
 	name := cmd.Flags().String("as", "", asUsage)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (cli.Result, error) {
 		line := strings.Join(args, " ")
 		if line == "-" {
-			text, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), 2*peering.MaxLine))
+			text, err := io.ReadAll(io.LimitReader(cli.Input(cmd), 2*peering.MaxLine))
 			if err != nil {
-				return fmt.Errorf("read the invitation from the standard input: %w", err)
+				return cli.Result{}, fmt.Errorf("read the invitation from the standard input: %w", err)
 			}
 			line = string(plaintext.Decode(text))
 		}
 		i, err := peering.ParseInvitation(line)
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
-		return a.PrintDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbDomainAccept, To: cmp.Or(*name, i.Domain), Domain: &api.DomainSpec{Line: i.Line()}}))
-	}
+		return a.ShowDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbDomainAccept, To: cmp.Or(*name, i.Domain), Domain: &api.DomainSpec{Line: i.Line()}}))
+	})
 	return cmd
 }
 

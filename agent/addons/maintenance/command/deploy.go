@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"maps"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -13,7 +16,6 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube/kubeconfig"
-	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/cmd/relevo/cli"
 )
 
@@ -53,19 +55,21 @@ func newDeployK3sCommand(a *cli.App) *cobra.Command {
 	to := f.String("download-to", "", "only download k3s into this `directory`, for --from")
 	arches := f.StringSlice("arch", []string{"arm64", "armhf", "amd64"}, "with --download-to: the `architectures`")
 	j := addJobFlags(a, cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (_ cli.Result, err error) {
 		if spec.K3sSource, err = k3sSource(a, spec.K3sSource); err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		spec.Version = release.Wanted(spec.Version, a.Env)
 		if *to != "" {
 			if j.DryRun {
-				return errors.New("--download-to changes no host, and has no dry run: leave --dry-run out")
+				return cli.Result{}, errors.New("--download-to changes no host, and has no dry run: leave --dry-run out")
 			}
-			return cli.AsRoot(downloadTo(cmd.Context(), a, spec, *to, *arches))
+			before := fileSizes(*to)
+			err := downloadTo(cmd.Context(), a, spec, *to, *arches)
+			return cli.Result{Changed: !maps.Equal(before, fileSizes(*to))}, cli.AsRoot(err)
 		}
 		if f.Changed("arch") {
-			return errors.New("the hosts tell their architectures themselves: leave --arch out, or add --download-to")
+			return cli.Result{}, errors.New("the hosts tell their architectures themselves: leave --arch out, or add --download-to")
 		}
 		if f.Changed("spread") {
 			spec.Spread = spread
@@ -77,7 +81,7 @@ func newDeployK3sCommand(a *cli.App) *cobra.Command {
 		}
 		j.after = giveKubeconfig
 		return j.run(cmd, api.Order{Verb: api.VerbDeploy, Deploy: &spec})
-	}
+	})
 	return cmd
 }
 
@@ -94,6 +98,19 @@ func k3sSource(a *cli.App, s api.K3sSource) (_ api.K3sSource, err error) {
 		s.From, err = filepath.Abs(strings.TrimPrefix(s.From, "file://"))
 	}
 	return s, err
+}
+
+// fileSizes returns the size of each file in the directories of the releases in dir, by its path.
+func fileSizes(dir string) map[string]int64 {
+	sizes := map[string]int64{}
+	files := os.DirFS(dir)
+	paths, _ := fs.Glob(files, "*/*") // The pattern is valid.
+	for _, path := range paths {
+		if info, err := fs.Stat(files, path); err == nil {
+			sizes[path] = info.Size()
+		}
+	}
+	return sizes
 }
 
 func downloadTo(ctx context.Context, a *cli.App, spec api.DeploySpec, folder string, names []string) error {
@@ -128,9 +145,9 @@ func newDeployUndoCommand(a *cli.App) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 	}
 	j := addJobFlags(a, cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (cli.Result, error) {
 		return j.run(cmd, api.Order{Verb: api.VerbDeployUndo, To: args[0]})
-	}
+	})
 	return cmd
 }
 
@@ -162,22 +179,14 @@ func newJobStatusCommand(a *cli.App, what string) *cobra.Command {
 }
 
 func newJobStopCommand(a *cli.App, what string) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "stop", Short: "Stop the running " + what, Args: cobra.NoArgs,
 		Long: "Stop the running " + what + ". Nothing is rolled back; repeat the original command to resume.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := a.Client()
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			done, err := c.Do(cmd.Context(), api.Order{Verb: api.VerbJobStop, By: a.Env("SUDO_USER")})
-			if err == nil {
-				fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
-			}
-			return err
-		},
 	}
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (cli.Result, error) {
+		return a.ShowDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbJobStop}))
+	})
+	return cmd
 }
 
 // NewStepCommand returns the command of relevo-step@.service.

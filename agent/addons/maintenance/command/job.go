@@ -47,32 +47,28 @@ func addJobFlags(a *cli.App, cmd *cobra.Command) *jobCommand {
 	return &jobCommand{Proposal: NewProposal(a, cmd), show: showPlan}
 }
 
-func (j *jobCommand) run(cmd *cobra.Command, o api.Order) error {
+func (j *jobCommand) run(cmd *cobra.Command, o api.Order) (cli.Result, error) {
 	ctx := cmd.Context()
 	c, err := j.Client()
 	if err != nil {
-		return err
+		return cli.Result{}, err
 	}
 	defer c.Close()
 	o.By, o.DryRun = j.Env("SUDO_USER"), true
 	job, err := orderJob(ctx, c, o)
 	if err != nil {
-		return err
+		return cli.Result{}, err
 	}
-	if j.Out == cli.FormatTable || j.DryRun || len(job.Obstacles) > 0 {
-		if err := j.Print(j.Out, job, func(p *cli.Printer) { j.show(p, job) }); err != nil {
-			return err
-		}
-	}
-	if j.Out == cli.FormatTable && !j.DryRun && slices.ContainsFunc(job.Steps, func(s api.JobStep) bool { return s.Name == updateplan.Reboot }) {
+	j.Show(func(p *cli.Printer) { j.show(p, job) })
+	if !j.ForScript() && !j.DryRun && slices.ContainsFunc(job.Steps, func(s api.JobStep) bool { return s.Name == updateplan.Reboot }) {
 		fmt.Fprint(j.Stdout, "If this host restarts, the work goes on without this command, and `relevo update status` shows it.\n\n")
 	}
 	switch {
 	case len(job.Obstacles) > 0 || j.DryRun:
-		return j.NotBegun(job.Obstacles)
+		return resultOf(job), j.NotBegun(job.Obstacles)
 	case len(job.Steps) > 0:
 		if err := j.Agreed(cmd, job.Verb == api.VerbDeployUndo); err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		if o.DryRun, o.Digest = false, job.Digest; j.pin != nil {
 			j.pin(job)
@@ -81,10 +77,17 @@ func (j *jobCommand) run(cmd *cobra.Command, o api.Order) error {
 			job, err = j.follow(ctx, c, job)
 		}
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
+	default:
+		j.SayUnchanged()
 	}
-	return j.end(ctx, c, job)
+	return resultOf(job), j.end(ctx, c, job)
+}
+
+// resultOf returns a job, or its plan, as the result of a command.
+func resultOf(job *api.Job) cli.Result {
+	return cli.Result{Changed: len(job.Steps) > 0 && len(job.Obstacles) == 0, Details: job}
 }
 
 func orderJob(ctx context.Context, c *api.Client, o api.Order) (*api.Job, error) {
@@ -99,7 +102,7 @@ const maxLive = 20
 func (j *jobCommand) follow(ctx context.Context, c *api.Client, job *api.Job) (*api.Job, error) {
 	lines, told := 0, map[int]bool{}
 	for heard := j.Now(); ; {
-		if j.OnTerminal() && j.Out == cli.FormatTable && len(job.Boards) <= maxLive {
+		if j.OnTerminal() && !j.ForScript() && len(job.Boards) <= maxLive {
 			p := j.NewPrinter()
 			showProgress(p, job)
 			// Without wrapping, each line is one row of the terminal.
@@ -131,9 +134,6 @@ func (j *jobCommand) follow(ctx context.Context, c *api.Client, job *api.Job) (*
 func (j *jobCommand) end(ctx context.Context, c *api.Client, job *api.Job) error {
 	p := j.NewPrinter()
 	if job.State == api.JobFailed {
-		if j.Out != cli.FormatTable {
-			_ = j.Print(j.Out, job, nil) // the failure matters more
-		}
 		return fmt.Errorf("%s\nWhat is done stays: type the same command again to go on", job.Error)
 	}
 	if job.State = api.JobDone; len(job.Steps) > 0 {
@@ -155,7 +155,8 @@ func (j *jobCommand) end(ctx context.Context, c *api.Client, job *api.Job) error
 			fmt.Fprintf(j.Stderr, "relevo: no kubeconfig was written: %s; `%s` on the master writes one\n", sanitize.Printable(err.Error()), cli.KubeconfigCommand)
 		}
 	}
-	return j.Print(j.Out, job, func(out *cli.Printer) { out.Append(p) })
+	j.Show(func(out *cli.Printer) { out.Append(p) })
+	return nil
 }
 
 func showPlan(p *cli.Printer, job *api.Job) {

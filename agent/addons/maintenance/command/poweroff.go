@@ -19,43 +19,45 @@ func NewPoweroffCommand(a *cli.App) *cobra.Command {
 			"failed comparison, running job or shutdown inhibitor. Exit code 3 means a warning or a failed step."}
 	all := cmd.Flags().Bool("all", false, "power off every host; required")
 	j := addJobFlags(a, cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (cli.Result, error) {
 		if !*all {
-			return errors.New("nothing was changed: `sudo relevo poweroff --all` shuts down the whole cluster, and `sudo poweroff` only this host")
+			return cli.Result{}, errors.New("nothing was changed: `sudo relevo poweroff --all` shuts down the whole cluster, and `sudo poweroff` only this host")
 		}
 		return powerOff(cmd, j)
-	}
+	})
 	return cmd
 }
 
-func powerOff(cmd *cobra.Command, j *jobCommand) error {
+func powerOff(cmd *cobra.Command, j *jobCommand) (cli.Result, error) {
 	c, err := j.Client()
 	if err != nil {
-		return err
+		return cli.Result{}, err
 	}
 	defer c.Close()
 	req := api.Order{Verb: api.VerbPoweroff, By: j.Env("SUDO_USER"), DryRun: true}
 	if j.DryRun || !j.yes { // a UPS has no time for a plan that nobody reads
 		plan, err := orderJob(cmd.Context(), c, req)
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
-		if err := j.Print(j.Out, plan, func(p *cli.Printer) { showTurns(p, plan) }); err != nil || j.DryRun {
-			return err
+		j.Show(func(p *cli.Printer) { showTurns(p, plan) })
+		if j.DryRun {
+			return resultOf(plan), nil
 		}
 		if err := j.Agreed(cmd, false); err != nil {
-			return err
+			return cli.Result{}, err
 		}
 	}
 	req.DryRun = false
 	job, err := orderJob(cmd.Context(), c, req)
 	if err != nil {
-		return err
+		return cli.Result{}, err
 	}
 	if job.State != api.JobDone || len(job.Warnings) > 0 {
 		j.Code = cli.ExitDegraded
 	}
-	return j.Print(j.Out, job, func(p *cli.Printer) { showPoweroff(p, job) })
+	j.Show(func(p *cli.Printer) { showPoweroff(p, job) })
+	return cli.Result{Changed: true, Details: job}, nil
 }
 
 func showPoweroff(p *cli.Printer, job *api.Job) {

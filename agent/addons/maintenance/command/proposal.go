@@ -1,7 +1,6 @@
 package command
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -10,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/cmd/relevo/cli"
 )
 
@@ -18,15 +16,13 @@ import (
 type Proposal struct {
 	*cli.App
 	DryRun, yes bool
-	Out         cli.Format
 }
 
 // NewProposal gives cmd the flags of a Proposal.
 func NewProposal(a *cli.App, cmd *cobra.Command) *Proposal {
-	p := &Proposal{App: a, Out: cli.FormatTable}
+	p := &Proposal{App: a}
 	cmd.Flags().BoolVar(&p.DryRun, "dry-run", false, "show the plan, and change nothing")
 	cmd.Flags().BoolVarP(&p.yes, "yes", "y", false, "do not ask")
-	cmd.Flags().VarP(&p.Out, "output", "o", "table, json or yaml")
 	return p
 }
 
@@ -41,17 +37,9 @@ func (p *Proposal) NotBegun(obstacles []string) error {
 	return nil
 }
 
-// Terminal returns where a person answers further questions, or nil if the command is to ask none.
-func (p *Proposal) Terminal(cmd *cobra.Command) *bufio.Reader {
-	if p.yes || p.DryRun || p.Out != cli.FormatTable {
-		return nil
-	}
-	return cli.Interactive(cmd.InOrStdin())
-}
-
 // Agreed asks, and returns an error unless the answer is yes. If something is lost, the proposal is no.
 func (p *Proposal) Agreed(cmd *cobra.Command, loses bool) error {
-	d := setup.Dialogue{Yes: p.yes, Out: p.Stdout, In: p.Terminal(cmd)}
+	d := p.Dialogue(cmd)
 	ask, question := d.Agreed, "Go ahead"
 	if loses {
 		ask, question = d.Insisted, "Go ahead, and lose that"

@@ -36,7 +36,7 @@ func NewUpdateCommand(a *cli.App) *cobra.Command {
 	apply, evict, j := cmd.Flags().Bool("apply", false, "install the updates"), addEvictFlag(cmd), addJobFlags(a, cmd)
 	noMove := addNoMoveFlag(cmd)
 	cmd.AddCommand(newJobStatusCommand(a, "update"), newJobStopCommand(a, "update"))
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (cli.Result, error) {
 		o := api.Order{Verb: api.VerbUpdate, Update: &api.UpdateSpec{Evict: evict.Seconds(), NoMove: *noMove}}
 		if !*apply {
 			o.Verb, j.DryRun = api.VerbUpdates, true
@@ -46,8 +46,10 @@ func NewUpdateCommand(a *cli.App) *cobra.Command {
 				p.Text("`sudo relevo update --apply` refreshes the package lists, and installs the updates.")
 			}
 		}
-		return j.run(cmd, o)
-	}
+		result, err := j.run(cmd, o)
+		result.Changed = result.Changed && *apply
+		return result, err
+	})
 	return cmd
 }
 
@@ -59,13 +61,13 @@ func NewRebootCommand(a *cli.App) *cobra.Command {
 			"A disruption budget or a shutdown inhibitor can block the reboot; the Node is then uncordoned."}
 	all, evict, j := cmd.Flags().Bool("all", false, "reboot all hosts, one at a time"), addEvictFlag(cmd), addJobFlags(a, cmd)
 	noMove := addNoMoveFlag(cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (cli.Result, error) {
 		if node := strings.Join(args, ""); *all == (node == "") {
 			j.show = showTurns
 			return j.run(cmd, api.Order{Verb: api.VerbReboot, To: node, Update: &api.UpdateSpec{Evict: evict.Seconds(), NoMove: *noMove}})
 		}
-		return errors.New("either one host or all can restart: type `sudo relevo reboot NODE`, or `sudo relevo reboot --all`")
-	}
+		return cli.Result{}, errors.New("either one host or all can restart: type `sudo relevo reboot NODE`, or `sudo relevo reboot --all`")
+	})
 	return cmd
 }
 
@@ -82,14 +84,14 @@ func NewUpgradeCommand(a *cli.App) *cobra.Command {
 	f.StringVar(&to.From, "from", "", "`directory` or URL of a mirror with the files of k3s (default: its releases)")
 	f.BoolVar(&spec.NoBackup, "no-backup", false, "skip the backup")
 	f.BoolVar(&spec.NoRehearsal, "no-rehearsal", false, "skip the test on a copy of the datastore, for a standby with too little memory")
-	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (_ cli.Result, err error) {
 		if to.K3sSource, err = k3sSource(a, to.K3sSource); err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		to.Version, j.show = release.Wanted(strings.Join(args, ""), a.Env), showTurns
 		j.pin = func(plan *api.Job) { to.Version = plan.Version }
 		return j.run(cmd, api.Order{Verb: api.VerbUpgrade, Deploy: &to, Update: &spec})
-	}
+	})
 	group := &cobra.Command{Use: "upgrade", Short: "Upgrade Kubernetes"}
 	group.AddCommand(cmd)
 	return group

@@ -21,9 +21,9 @@ func NewVIPCommand(a *cli.App) *cobra.Command {
 			"itself afterwards. Run it again after an interruption, or for a host that was off."}
 	j := addJobFlags(a, set)
 	j.show = showMove
-	set.RunE = func(cmd *cobra.Command, args []string) error {
+	set.RunE = a.Changing(set, func(cmd *cobra.Command, args []string) (cli.Result, error) {
 		return j.run(cmd, api.Order{Verb: api.VerbVIPSet, To: args[0]})
-	}
+	})
 	group := &cobra.Command{Use: "vip", Short: "Change the virtual IP"}
 	group.AddCommand(set, newJobStatusCommand(a, "change of the virtual IP"), newJobStopCommand(a, "change of the virtual IP"))
 	return group

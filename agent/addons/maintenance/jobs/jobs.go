@@ -276,7 +276,9 @@ func (r *Runner) save(j *api.Job) error {
 func (r *Runner) orderStop(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
 	switch j := r.look(ctx).Job; {
 	case busy(j) == nil:
-		return d, errors.New("no host that answers leads a job: the same command with `status` in the place of `stop` shows the last one")
+		d.Text = "no host that answers leads a job: the same command with `status` in the place of `stop` shows the last one"
+		d.Unchanged = true
+		return d, nil
 	case j.Leader == r.node:
 		return r.handleStop(ctx, r.node, o)
 	default:

@@ -3,6 +3,7 @@ package command
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -42,18 +43,18 @@ func NewNotifyCommand(a *cli.App) *cobra.Command {
 		Long: "Send a test message from this host to one target, or to all. TARGET is an ID, a kind, a\n" +
 			"host or a URL. The exit code is 3 if a target does not accept it.",
 		Args: cobra.MaximumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return orderNotify(cmd.Context(), a, targetOrder(api.VerbNotifyTest, strings.Join(args, "")))
-		},
 	}
+	test.RunE = a.Changing(test, func(cmd *cobra.Command, args []string) (cli.Result, error) {
+		return orderNotify(cmd.Context(), a, targetOrder(api.VerbNotifyTest, strings.Join(args, "")))
+	})
 	remove := &cobra.Command{
 		Use:   "remove TARGET",
 		Short: "Remove a target, by its ID, kind, host or URL",
 		Args:  cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return orderNotify(cmd.Context(), a, targetOrder(api.VerbNotifyRemove, args[0]))
-		},
 	}
+	remove.RunE = a.Changing(remove, func(cmd *cobra.Command, args []string) (cli.Result, error) {
+		return orderNotify(cmd.Context(), a, targetOrder(api.VerbNotifyRemove, args[0]))
+	})
 	cmd.AddCommand(newNotifyAddCommand(a), list.Command(a), test, remove)
 	return cmd
 }
@@ -75,25 +76,36 @@ func newNotifyAddCommand(a *cli.App) *cobra.Command {
 	}
 	var spec api.NotifySpec
 	cmd.Flags().BoolVar(&spec.Heartbeat, "heartbeat", false, "request the URL every minute, for a service that alerts when the requests stop")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (_ cli.Result, err error) {
 		spec.URL = strings.Join(args, "")
 		if len(args) == 0 || spec.URL == "-" {
-			if cli.Interactive(cmd.InOrStdin()) != nil {
-				fmt.Fprint(a.Stderr, "URL: ")
+			if spec.URL, err = readURL(a, cmd); err != nil {
+				return cli.Result{}, err
 			}
-			line, err := bufio.NewReader(io.LimitReader(cmd.InOrStdin(), 2*target.MaxURL)).ReadString('\n')
-			if err != nil && err != io.EOF {
-				return fmt.Errorf("read the URL from standard input: %w", err)
-			}
-			spec.URL = strings.TrimSpace(line)
 		}
 		t, err := target.Parse(spec.URL, spec.Heartbeat)
 		if err != nil {
-			return fmt.Errorf("add a notification target: %w", err)
+			return cli.Result{}, fmt.Errorf("add a notification target: %w", err)
 		}
 		return orderNotify(cmd.Context(), a, api.Order{Verb: api.VerbNotifyAdd, To: t.String(), Notify: &spec})
-	}
+	})
 	return cmd
+}
+
+// readURL asks for a URL at the terminal, or reads it from another standard input.
+func readURL(a *cli.App, cmd *cobra.Command) (string, error) {
+	if d := a.Dialogue(cmd); d.In != nil {
+		d.Out = a.Stderr
+		return d.Prompt("URL")
+	}
+	if cli.HasTerminal(cmd) {
+		return "", errors.New("with --yes or --output the command does not ask for the URL: give it as an argument, or through a pipe")
+	}
+	line, err := bufio.NewReader(io.LimitReader(cli.Input(cmd), 2*target.MaxURL)).ReadString('\n')
+	if err != nil && err != io.EOF {
+		return "", fmt.Errorf("read the URL from standard input: %w", err)
+	}
+	return strings.TrimSpace(line), nil
 }
 
 // targetOrder puts nothing but an ID into To, which the agent logs.
@@ -104,13 +116,11 @@ func targetOrder(verb api.Verb, name string) api.Order {
 	return api.Order{Verb: verb, Notify: &api.NotifySpec{URL: name}}
 }
 
-func orderNotify(ctx context.Context, a *cli.App, o api.Order) error {
+func orderNotify(ctx context.Context, a *cli.App, o api.Order) (cli.Result, error) {
 	done, err := a.SendRequest(ctx, o)
+	outcome, err := a.ShowDone(done, err)
 	if err != nil {
-		return err
-	}
-	if done.Text != "" {
-		fmt.Fprintln(a.Stdout, sanitize.Printable(done.Text))
+		return outcome, err
 	}
 	for _, t := range done.Tested {
 		result := "accepted the test"
@@ -120,7 +130,7 @@ func orderNotify(ctx context.Context, a *cli.App, o api.Order) error {
 		fmt.Fprintln(a.Stdout, sanitize.Printable(fmt.Sprintf("%s (%s at %s) %s.", t.ID, t.Kind, t.Host, result)))
 	}
 	a.Code = targetsCode(done.Tested)
-	return nil
+	return outcome, nil
 }
 
 func targetsCode(targets []api.NotifyTarget) int {

@@ -16,17 +16,8 @@ func newAdoptCommand(a *cli.App) *cobra.Command {
 			"`sudo relevo workloads protect NAME --dry-run` prints this command, the claim and the pod's patch.",
 		Args: cobra.ExactArgs(2),
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		c, err := a.Client()
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		done, err := c.Do(cmd.Context(), api.Order{Verb: api.VerbVolumeAdopt, To: args[0], By: a.Env("SUDO_USER"), App: &api.AppSpec{On: args[1]}})
-		if err != nil {
-			return err
-		}
-		return a.Print(cli.FormatTable, done, func(p *cli.Printer) { p.Text("%s", done.Text) })
-	}
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (cli.Result, error) {
+		return a.ShowDone(a.SendRequest(cmd.Context(), api.Order{Verb: api.VerbVolumeAdopt, To: args[0], App: &api.AppSpec{On: args[1]}}))
+	})
 	return cmd
 }

@@ -38,10 +38,9 @@ func (j *appCommand) addFromFlags(cmd *cobra.Command, spec *api.AppSpec) {
 		if progress.End(); err != nil {
 			return nil, cli.AsRoot(err)
 		}
-		if p := j.NewPrinter(); j.Out == cli.FormatTable {
+		j.Show(func(p *cli.Printer) {
 			p.Text("%s has %s of data, as it was %s ago.", file.Path, cli.Size(float64(m.Bytes)), p.Since(m.At))
-			fmt.Fprint(j.Stdout, p.String())
-		}
+		})
 		spec := order.App
 		spec.Backup = &api.AppBackup{At: m.At, Ticket: jobs.NewID(), Version: m.Version, Bytes: m.Bytes}
 		return func(c *api.Client, p *api.AppPlan) error {

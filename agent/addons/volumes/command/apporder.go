@@ -16,8 +16,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/volumes"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/durable"
-	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/cmd/relevo/cli"
@@ -150,9 +148,9 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 		f.BoolVar(&inPlace, "in-place", false, "delete the older copies on the new host if it has no room to start otherwise")
 		f.BoolVar(&spec.WithoutHostPaths, "without-host-paths", false, "start it without the data in its hostPath volumes and excluded claims")
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (_ cli.Result, err error) {
 		if spec.Answers, err = readAnswers(set, files); err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		if f.Changed("cloudy") {
 			spec.Cloudy = &cloudy
@@ -171,34 +169,12 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 			order.Verb = api.VerbAppPurge
 		}
 		return j.runApp(cmd, order)
-	}
+	})
 	if o.verb == api.VerbAppRestore {
 		f.StringVar(&spec.Copy, "copy", "", "`name` of a copy or of set-aside data, as --dry-run lists them (default: the newest)")
 		j.addFromFlags(cmd, &spec)
 	}
 	return cmd
-}
-
-func readAnswers(set, files []string) (map[string]string, error) {
-	answers := map[string]string{}
-	for i, pair := range slices.Concat(set, files) {
-		key, answer, ok := strings.Cut(pair, "=")
-		if !ok {
-			return nil, errors.New("an answer has no key: write it as --set KEY=answer, with a key that `relevo app NAME` lists")
-		}
-		if i >= len(set) {
-			text, err := durable.ReadBounded(answer, 4<<10)
-			if err != nil {
-				return nil, fmt.Errorf("read the answer to %s: %w", key, err)
-			}
-			answer = strings.TrimRight(string(plaintext.Decode(text)), "\r\n")
-			if plaintext.IsGarbled(answer) {
-				return nil, fmt.Errorf("the answer to %s is in another encoding: use a file in UTF-8", key)
-			}
-		}
-		answers[key] = answer
-	}
-	return answers, nil
 }
 
 // appResult is what -o json prints at the end.
@@ -219,18 +195,24 @@ type appCommand struct {
 }
 
 // runApp begins nothing unless the plans for all records that the order names are possible.
-func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) error {
+func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) (cli.Result, error) {
 	ctx := cmd.Context()
 	c, err := j.Client()
 	if err != nil {
-		return err
+		return cli.Result{}, err
 	}
 	defer c.Close()
 	orders := []api.Order{o}
 	if j.expand != nil {
 		if orders, err = j.expand(ctx, c, o); err != nil {
-			return err
+			return cli.Result{}, err
 		}
+	}
+	name := orders[0].To
+	if orders = withoutFulfilled(ctx, c, orders); len(orders) == 0 {
+		j.Show(func(p *cli.Printer) { p.Text("%s is as requested already.", o.To) })
+		j.SayUnchanged()
+		return cli.Result{Details: api.AppPlan{Name: name, Steps: []string{}}}, nil
 	}
 	plans := make([]*api.AppPlan, len(orders))
 	senders := make([]sender, len(orders))
@@ -238,21 +220,22 @@ func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) error {
 		orders[i].By = j.Env("SUDO_USER")
 		if j.attach != nil {
 			if senders[i], err = j.attach(orders[i]); err != nil {
-				return err
+				return cli.Result{}, err
 			}
 		}
 		if plans[i], err = planAppOrder(ctx, c, orders[i]); err != nil {
-			return err
+			return cli.Result{}, err
 		}
 	}
 	if agreed, err := j.propose(cmd, o, plans); !agreed {
-		return err
+		sum := joinPlans(plans)
+		return cli.Result{Changed: j.DryRun && len(sum.Steps) > 0 && len(sum.Obstacles) == 0, Details: sum}, err
 	}
 	for i, order := range orders {
 		if plans[i], err = j.begin(ctx, c, order, plans[i], senders[i]); err != nil && i > 0 {
-			return fmt.Errorf("%s: %w\nThe work on those before it has begun: see `relevo volume`", api.AppTitle(order.To), err)
+			return cli.Result{}, fmt.Errorf("%s: %w\nThe work on those before it has begun: see `relevo volume`", api.AppTitle(order.To), err)
 		} else if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 	}
 	return j.finish(ctx, c, o.Verb, plans)
@@ -283,15 +266,11 @@ func (j *appCommand) propose(cmd *cobra.Command, o api.Order, plans []*api.AppPl
 		plans = []*api.AppPlan{&sum.AppPlan}
 	}
 	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && (o.Verb != api.VerbAppCopy || setsAutoFailover(o.App))
-	if j.Out == cli.FormatTable || j.DryRun || len(sum.Steps) == 0 {
-		if err := j.Print(j.Out, sum, func(out *cli.Printer) {
-			for _, p := range plans {
-				showAppPlan(out, p, asks && !slices.Contains([]api.Verb{api.VerbAppRemove, api.VerbAppPurge, api.VerbVolumeUnprotect}, o.Verb))
-			}
-		}); err != nil {
-			return false, err
+	j.Show(func(out *cli.Printer) {
+		for _, p := range plans {
+			showAppPlan(out, p, asks && !slices.Contains([]api.Verb{api.VerbAppRemove, api.VerbAppPurge, api.VerbVolumeUnprotect}, o.Verb))
 		}
-	}
+	})
 	if len(sum.Obstacles) > 0 || j.DryRun || len(sum.Steps) == 0 {
 		return false, j.NotBegun(sum.Obstacles)
 	}
@@ -313,7 +292,7 @@ func (j *appCommand) begin(ctx context.Context, c *api.Client, o api.Order, p *a
 	if err != nil {
 		return nil, err
 	}
-	if p = done.App; j.Out == cli.FormatTable && len(p.Logins) > 0 { // now, since the wait may be cut short
+	if p = done.App; !j.ForScript() && len(p.Logins) > 0 { // now, since the wait may be cut short
 		out := j.NewPrinter()
 		out.Line(cli.Span{Colour: cli.Bold, Text: "Write this down. It is shown only once."})
 		for _, l := range p.Logins {
@@ -325,7 +304,7 @@ func (j *appCommand) begin(ctx context.Context, c *api.Client, o api.Order, p *a
 }
 
 // finish follows the work of each plan to its end, and prints the outcome.
-func (j *appCommand) finish(ctx context.Context, c *api.Client, verb api.Verb, plans []*api.AppPlan) (failures error) {
+func (j *appCommand) finish(ctx context.Context, c *api.Client, verb api.Verb, plans []*api.AppPlan) (_ cli.Result, failures error) {
 	ends := make([]*api.App, len(plans))
 	for i, p := range plans {
 		var err error
@@ -337,18 +316,18 @@ func (j *appCommand) finish(ctx context.Context, c *api.Client, verb api.Verb, p
 			failures = errors.Join(failures, failureOf(verb, *ends[i]))
 		}
 	}
-	if failures != nil && j.Out == cli.FormatTable {
-		return failures
-	}
 	result := appResult{Plan: joinPlans(plans), App: ends[0]}
 	if len(ends) > 1 {
 		result.Parts = ends
 	}
-	return cmp.Or(failures, j.Print(j.Out, result, func(out *cli.Printer) {
-		for i, p := range plans {
-			showAppEnd(out, p, ends[i])
-		}
-	}))
+	if failures == nil {
+		j.Show(func(out *cli.Printer) {
+			for i, p := range plans {
+				showAppEnd(out, p, ends[i])
+			}
+		})
+	}
+	return cli.Result{Changed: true, Details: result}, failures
 }
 
 // failureOf returns the error of an order whose work has ended; nil = it has succeeded.

@@ -45,7 +45,7 @@ func newProtectCommand(a *cli.App) *cobra.Command {
 		}
 		return nil
 	}
-	cmd.RunE = func(cmd *cobra.Command, names []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, names []string) (cli.Result, error) {
 		order := api.Order{
 			Verb:   api.VerbWorkloadsProtect,
 			To:     strings.Join(names, ","),
@@ -61,7 +61,7 @@ func newProtectCommand(a *cli.App) *cobra.Command {
 			spec.AutoFailover = auto
 		}
 		return j.runProtect(cmd, order)
-	}
+	})
 	return cmd
 }
 
@@ -69,51 +69,53 @@ func addBackupGapFlag(cmd *cobra.Command, spec *api.AppSpec) {
 	cmd.Flags().BoolVar(&spec.AcceptBackupGap, "accept-backup-gap", false, "continue although your own backup job would miss the data")
 }
 
-func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) error {
+func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) (cli.Result, error) {
 	ctx := cmd.Context()
 	c, err := j.Client()
 	if err != nil {
-		return err
+		return cli.Result{}, err
 	}
 	defer c.Close()
 	plan, err := orderProtection(ctx, c, order)
 	if err != nil {
-		return err
+		return cli.Result{}, err
 	}
-	if in := j.Terminal(cmd); in != nil && order.App.AutoFailover == nil && mayFailOver(plan) != nil {
-		if err := askAutoFailover(in, j.Stdout, plan, order.App); err != nil {
-			return err
+	if d := j.Dialogue(cmd); d.In != nil && !j.DryRun && order.App.AutoFailover == nil && mayFailOver(plan) != nil {
+		if err := askAutoFailover(d, plan, order.App); err != nil {
+			return cli.Result{}, err
 		}
 		if plan, err = orderProtection(ctx, c, order); err != nil {
-			return err
+			return cli.Result{}, err
 		}
 	}
-	if j.DryRun || !slices.ContainsFunc(plan.Services, func(s api.ServicePlan) bool { return s.Action.Changes() }) {
-		err := j.Print(j.Out, plan, func(p *cli.Printer) {
+	changes := slices.ContainsFunc(plan.Services, func(s api.ServicePlan) bool { return s.Action.Changes() })
+	if j.DryRun || !changes {
+		j.Show(func(p *cli.Printer) {
 			showProtection(p, plan)
 			showEdits(p, plan)
 		})
-		return cmp.Or(err, j.NotBegun(titlesWith(plan, api.ProtectRefused)))
+		return cli.Result{Changed: changes, Details: plan}, j.NotBegun(titlesWith(plan, api.ProtectRefused))
 	}
-	if j.Out == cli.FormatTable {
+	if !j.ForScript() {
 		page := j.NewPrinter()
 		showProtection(page, plan)
 		fmt.Fprintln(j.Stdout, page.String())
 	}
 	const loses = false
 	if err := j.Agreed(cmd, loses); err != nil {
-		return err
+		return cli.Result{}, err
 	}
 	order.DryRun = false
 	order.Digest = plan.Digest
 	if plan, err = j.carryOutProtection(ctx, c, order, plan); err != nil {
-		return err
+		return cli.Result{}, err
 	}
-	err = j.Print(j.Out, plan, func(p *cli.Printer) { showProtectionEnd(p, plan) })
+	j.Show(func(p *cli.Printer) { showProtectionEnd(p, plan) })
+	result := cli.Result{Changed: true, Details: plan}
 	if refused := titlesWith(plan, api.ProtectRefused); len(refused) > 0 {
-		return fmt.Errorf("could not protect %s: correct that, and type the command again", api.SomeOf(refused))
+		return result, fmt.Errorf("could not protect %s: correct that, and type the command again", api.SomeOf(refused))
 	}
-	return err
+	return result, nil
 }
 
 func orderProtection(ctx context.Context, c *api.Client, order api.Order) (*api.ProtectionPlan, error) {

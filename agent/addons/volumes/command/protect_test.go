@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/apitest"
 	"relevo.dev/relevo/agent/api/server"
+	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/cmd/relevo/cli"
 	"relevo.dev/relevo/cmd/relevo/cli/clitest"
 )
@@ -70,7 +71,7 @@ func TestQuestionOfAutoFailover(t *testing.T) {
 		var spec api.AppSpec
 		var out strings.Builder
 		got := "waits"
-		if askAutoFailover(bufio.NewReader(strings.NewReader(typed)), &out, plan, &spec) != nil {
+		if askAutoFailover(setup.Dialogue{In: bufio.NewReader(strings.NewReader(typed)), Out: &out}, plan, &spec) != nil {
 			got = "fails"
 		} else if spec.AutoFailover != nil {
 			got = "after " + spec.FailoverWait

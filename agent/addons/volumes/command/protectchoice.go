@@ -1,14 +1,11 @@
 package command
 
 import (
-	"bufio"
-	"errors"
 	"fmt"
-	"io"
 	"slices"
-	"strings"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/setup"
 )
 
 // patientWait outlasts a crash and the following boot.
@@ -26,20 +23,19 @@ func mayFailOver(plan *api.ProtectionPlan) (titles []string) {
 
 // askAutoFailover asks whether services start from a copy by themselves, and puts a yes into spec. A no leaves spec as it
 // is, so that other services keep the automatic failover that they have.
-func askAutoFailover(in *bufio.Reader, out io.Writer, plan *api.ProtectionPlan, spec *api.AppSpec) error {
-	fmt.Fprintf(out, `When the host of %s is lost, start from the copy without asking you?
+func askAutoFailover(d setup.Dialogue, plan *api.ProtectionPlan, spec *api.AppSpec) error {
+	fmt.Fprintf(d.Out, `When the host of %s is lost, start from the copy without asking you?
 A copy lacks the last writes, normally those of a minute and at most those of ten.
   1  no: wait for the host, or for my command. Nothing is lost unless I say so
   2  after five minutes: a crash and a boot lose nothing, a longer outage loses those writes
   3  after %.0f s: a crash and a boot lose those writes too
 `, api.SomeOf(mayFailOver(plan)), plan.LeastWait)
 	for {
-		fmt.Fprint(out, "Your choice [1]: ")
-		answer, err := in.ReadString('\n')
+		answer, err := d.Prompt("Your choice [1]")
 		if err != nil {
-			return errors.New("nothing was changed, since the question got no answer: type the command again")
+			return fmt.Errorf("nothing was changed: %w", err)
 		}
-		switch strings.TrimSpace(answer) {
+		switch answer {
 		case "", "1":
 		case "2":
 			spec.AutoFailover = new(true)
@@ -49,7 +45,7 @@ A copy lacks the last writes, normally those of a minute and at most those of te
 		default:
 			continue
 		}
-		fmt.Fprintln(out)
+		fmt.Fprintln(d.Out)
 		return nil
 	}
 }

@@ -13,11 +13,11 @@ import (
 
 // AcceptLosses does what --accept-loss does, for each record that lacks writes, and returns a report. It makes no copy,
 // so it needs no second host, and works while one is being made.
-func (c *Controller) AcceptLosses(ctx context.Context) (string, error) {
+func (c *Controller) AcceptLosses(ctx context.Context) (api.Done, error) {
 	c.ordering.Lock()
 	defer c.ordering.Unlock()
 	if c.suspended.Load() {
-		return "", ErrNotServing
+		return api.Done{}, ErrNotServing
 	}
 	var accepted []string
 	var failures error
@@ -36,17 +36,17 @@ func (c *Controller) AcceptLosses(ctx context.Context) (string, error) {
 		}
 	}
 	if len(accepted) == 0 && reminder != "" {
-		return "nothing has started from a copy" + reminder, failures
+		return api.Done{Text: "nothing has started from a copy" + reminder, Unchanged: true}, failures
 	}
 	if len(accepted) == 0 {
-		return "no loss is left to accept", failures
+		return api.Done{Text: "no loss is left to accept", Unchanged: true}, failures
 	}
 	slices.Sort(accepted)
 	report := "kept the present data of " + strings.Join(accepted, ", ") + "; what their former hosts put aside stays there until you delete it" + reminder
 	if failures != nil {
-		return "", fmt.Errorf("%w; %s", failures, report)
+		return api.Done{}, fmt.Errorf("%w; %s", failures, report)
 	}
-	return report, nil
+	return api.Done{Text: report}, nil
 }
 
 // AcceptLoss is [Controller.AcceptLosses] for one record.

@@ -111,7 +111,10 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 
 // settingsOf returns [api.App.Settings].
 func (c *Controller) settingsOf(record *plan.Record) *api.AppSpec {
-	settings := &api.AppSpec{AutoFailover: new(record.AutoFailover != nil)}
+	settings := &api.AppSpec{AutoFailover: new(record.AutoFailover != nil), Every: plaintext.FormatDuration(record.Interval())}
+	if record.CopyTargetPinned {
+		settings.CopyOn = record.CopyTarget.Host
+	}
 	if auto := record.AutoFailover; auto != nil {
 		settings.FailoverWait = plaintext.FormatDuration(c.failoverWait(auto))
 		settings.MaxLoss = plaintext.FormatDuration(auto.MaxLoss)

@@ -23,27 +23,28 @@ func (s *Service) adopt(ctx context.Context, order api.Order, reply api.Done) (a
 	if err != nil {
 		return reply, err
 	}
-	reply.Text, err = w.Adopt(ctx, order.To, cmp.Or(order.App, &api.AppSpec{}).On)
-	return reply, err
+	done, err := w.Adopt(ctx, order.To, cmp.Or(order.App, &api.AppSpec{}).On)
+	done.Term = reply.Term
+	return done, err
 }
 
 // Adopt creates a PersistentVolume for the claim NAMESPACE/NAME at HOST:DIRECTORY. The owner cannot have its manifest,
 // since a protection changes fields that are immutable. It refuses what a protection would, and can be repeated.
-func (w *Workload) Adopt(ctx context.Context, ref, where string) (string, error) {
+func (w *Workload) Adopt(ctx context.Context, ref, where string) (api.Done, error) {
 	namespace, claim, _ := strings.Cut(ref, "/")
 	host, dir, _ := strings.Cut(where, ":")
 	host = strings.ToLower(host)
 	dir = path.Clean(dir)
 	switch {
 	case len(validation.IsDNS1123Label(namespace)) > 0 || len(validation.IsDNS1123Subdomain(claim)) > 0:
-		return "", fmt.Errorf("%.70q is not a claim: write it as NAMESPACE/NAME", ref)
+		return api.Done{}, fmt.Errorf("%.70q is not a claim: write it as NAMESPACE/NAME", ref)
 	case host == "" || !path.IsAbs(dir):
-		return "", fmt.Errorf("%.100q is not a host with a directory: write it as pi2:/srv/data", where)
+		return api.Done{}, fmt.Errorf("%.100q is not a host with a directory: write it as pi2:/srv/data", where)
 	}
 	member, _ := w.env.Hosts.Member(host)
 	nodes, err := w.env.Kube.NodeList(ctx)
 	if err != nil {
-		return "", err
+		return api.Done{}, err
 	}
 	node, found := storage.NodeNamed(nodes, host)
 	if i := slices.IndexFunc(nodes, func(n kube.Node) bool { return n.Address == member.Addr }); i >= 0 && member.Addr != "" {
@@ -51,7 +52,7 @@ func (w *Workload) Adopt(ctx context.Context, ref, where string) (string, error)
 		found = true
 	}
 	if !found || !storage.Usable(w.env.Hosts, host) {
-		return "", fmt.Errorf("%.70q is not a Node whose relevo answers: `relevo members` lists the hosts", host)
+		return api.Done{}, fmt.Errorf("%.70q is not a Node whose relevo answers: `relevo members` lists the hosts", host)
 	}
 	volume := claims.Adopted(namespace, claim, dir, node)
 	done := "the PersistentVolume " + volume.Metadata.Name + " has " + dir + " on " + host + " for the claim " + ref +
@@ -61,9 +62,9 @@ func (w *Workload) Adopt(ctx context.Context, ref, where string) (string, error)
 		err = w.env.Kube.Create(ctx, volumesPath, volume, nil)
 	}
 	if err != nil {
-		return "", fmt.Errorf("adopt %s on %s for the claim %s: %w", dir, host, ref, err)
+		return api.Done{}, fmt.Errorf("adopt %s on %s for the claim %s: %w", dir, host, ref, err)
 	}
-	return done, nil
+	return api.Done{Text: done, Unchanged: exists}, nil
 }
 
 // checkAdoption fails unless a new volume could be protected later. It reports whether an earlier order has created it.

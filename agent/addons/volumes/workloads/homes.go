@@ -3,6 +3,7 @@ package workloads
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -110,6 +111,9 @@ type acceptance struct {
 	stray      *judge.Service
 }
 
+// errLacksNothing means that a service has no loss to accept, as after its acceptance.
+var errLacksNothing = errors.New("is not known to lack any data")
+
 // chooseAcceptance returns the loss that a name stands for. An [api.Loss.App] never stands for the earlier data of its
 // record, which may be all of its data.
 func chooseAcceptance(records []storage.Overview, services []judge.Service, name string) (acceptance, error) {
@@ -139,5 +143,5 @@ func chooseAcceptance(records []storage.Overview, services []judge.Service, name
 			return acceptance{lostWrites: service.App}, nil
 		}
 	}
-	return acceptance{}, fmt.Errorf("%s is not known to lack any data: `sudo relevo workloads accept-loss`, without a name, accepts what all copies lack", named[0].Title)
+	return acceptance{}, fmt.Errorf("%s %w: `sudo relevo workloads accept-loss`, without a name, accepts what all copies lack", named[0].Title, errLacksNothing)
 }

@@ -117,10 +117,14 @@ func (s *Service) acceptLosses(ctx context.Context, order api.Order, reply api.D
 	}
 	if order.To != "" {
 		reply.Text, err = s.acceptNamed(ctx, controller, order.To)
+		if errors.Is(err, errLacksNothing) {
+			return api.Done{Text: err.Error(), Term: reply.Term, Unchanged: true}, nil
+		}
 		return reply, err
 	}
-	reply.Text, err = controller.AcceptLosses(ctx)
-	return reply, err
+	done, err := controller.AcceptLosses(ctx)
+	done.Term = reply.Term
+	return done, err
 }
 
 // request is the question to the master.

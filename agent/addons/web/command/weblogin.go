@@ -36,57 +36,61 @@ func newWebLoginCommand(a *cli.App) *cobra.Command {
 	role := cmd.Flags().String("role", string(api.Viewer), "viewer, operator or admin")
 	cmd.Flags().Var(&ttl, "ttl", "how long the browser stays logged in: 12h, 30d, 1y")
 	at := cmd.Flags().String("at", "", "`host` or URL by which the browser reaches this host (default: its address)")
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (cli.Result, error) {
 		ctx, name := cmd.Context(), "web-"+rand.Text()[:4]
 		if len(args) > 0 {
 			name = args[0]
 		}
 		if time.Duration(ttl) > longestCookie {
-			return errors.New("browsers forget a login after 400 days: choose a shorter --ttl, such as 1y")
+			return cli.Result{}, errors.New("browsers forget a login after 400 days: choose a shorter --ttl, such as 1y")
 		}
 		if a.Context != "" {
-			return errors.New("a login is made on the host that has the web UI: type `sudo relevo web login` there")
+			return cli.Result{}, errors.New("a login is made on the host that has the web UI: type `sudo relevo web login` there")
 		}
 		listens, err := webAddress()
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		c, err := a.Client()
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		defer c.Close()
 		p, err := c.Page(ctx)
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		r := api.AccessRequest{Name: strings.ToLower(name), Role: api.AccessRole(strings.ToLower(*role)), Seconds: int64(time.Duration(ttl) / time.Second)}
 		site, err := web.Visit(ctx, listens, p.Hosts)
 		if err != nil {
-			return fmt.Errorf("open the web UI at %s: %w; `journalctl -u relevo-web -n 20` shows why", listens, err)
+			return cli.Result{}, fmt.Errorf("open the web UI at %s: %w; `journalctl -u relevo-web -n 20` shows why", listens, err)
 		}
 		link, err := pageURL(cmp.Or(*at, site.Host), listens.Port())
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		if s, err := c.Status(ctx); err == nil && s.VIP != nil && !s.VIP.Held && strings.HasPrefix(s.VIP.Address, link.Hostname()+"/") {
-			return fmt.Errorf("a link works at the host that printed it, and the virtual IP leads to the master: type this on %s", cmp.Or(s.VIP.Holder, "the master"))
+			return cli.Result{}, fmt.Errorf("a link works at the host that printed it, and the virtual IP leads to the master: type this on %s", cmp.Or(s.VIP.Holder, "the master"))
 		}
 		login, err := c.Login(ctx, r)
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		link.Fragment = "login=" + login.Code // browsers send no fragment, so no log and no preview gets the code
+		result := cli.Result{Changed: true, Details: map[string]string{"name": r.Name, "link": link.String()}}
+		if a.ForScript() {
+			return result, nil
+		}
 		code, err := web.QR(link.String())
 		if err != nil {
-			return err
+			return cli.Result{}, err
 		}
 		fmt.Fprintf(a.Stdout, "%s\n  %s\n\nThe link works once, for ten minutes. It logs a browser in as %s (%s) for %s.\n", drawQR(code, a.OnTerminal()), link, r.Name, r.Role, cli.Duration(time.Duration(ttl)))
 		const half = 3 * 16
 		fmt.Fprintf(a.Stdout, "A browser warns until it has the CA, which the web UI offers. Compare the SHA-256:\n\n  web UI    %s\n            %s\n  its CA    %s\n            %s\n",
 			site.Certificate[:half-1], site.Certificate[half:], site.CA[:half-1], site.CA[half:])
-		return nil
-	}
+		return result, nil
+	})
 	return cmd
 }
 

@@ -21,6 +21,10 @@ func Undo(c Cluster, node string) api.Job {
 	rest := slices.DeleteFunc(slices.Clone(c.Boards), func(o Board) bool {
 		return o.Node == b.Node || !o.Silent && !o.Standby && !o.Candidate && (o.CA == "" || o.CA != b.CA)
 	})
+	if b.Absent == "" && !wasDeployed(b) && !b.Candidate && !b.Server { // as an undo leaves it
+		j.Warnings = []string{nothingToUndo(b)}
+		return j.Seal()
+	}
 	if why := noUndo(c, b, rest); why != "" {
 		j.Obstacles = []string{why}
 		return j.Seal()
@@ -53,6 +57,13 @@ func Undo(c Cluster, node string) api.Job {
 	return j.Seal()
 }
 
+func wasDeployed(b *Board) bool { return b.Marker != nil && (b.Marker.Brought || b.Marker.Candidate) }
+
+func nothingToUndo(b *Board) string {
+	return "`relevo deploy` has brought neither k3s nor the role of a standby to " + b.Node +
+		", so there is nothing to take back: k3s's own scripts in /usr/local/bin remove a k3s"
+}
+
 func noUndo(c Cluster, b *Board, rest []Board) string {
 	m, master := b.Marker, c.board(c.Master)
 	// Without a master, any copy may be the one with the newest data.
@@ -60,8 +71,8 @@ func noUndo(c Cluster, b *Board, rest []Board) string {
 	switch {
 	case b.Absent != "":
 		return b.Node + " cannot be taken back: " + b.Absent + "; if it is gone for good, `sudo relevo remove " + b.Node + "`"
-	case m == nil || !m.Brought && !m.Candidate:
-		return "`relevo deploy` has brought neither k3s nor the role of a standby to " + b.Node + ", so there is nothing to take back: k3s's own scripts in /usr/local/bin remove a k3s"
+	case !wasDeployed(b):
+		return nothingToUndo(b)
 	case m.Undoing:
 		return ""
 	case b.Other != "" || master != nil && b.CA != "" && master.CA != "" && b.CA != master.CA:

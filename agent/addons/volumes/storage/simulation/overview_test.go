@@ -21,8 +21,8 @@ func TestAcceptAllLosses(t *testing.T) {
 		if all, _ := o.states(); all[0].AutoFailover.Ready {
 			o.violate("it promises a failover, for which too few voters would be left")
 		}
-		if report, err := o.service.Controller().AcceptLosses(o.t.Context()); err != nil || !strings.Contains(report, "data of notes") {
-			o.violate("%q, %v", report, err)
+		if report, err := o.service.Controller().AcceptLosses(o.t.Context()); err != nil || !strings.Contains(report.Text, "data of notes") {
+			o.violate("%q, %v", report.Text, err)
 		}
 		o.set(o.machine("n2"), up)
 		o.pass(10 * time.Minute)
