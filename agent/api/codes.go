@@ -164,6 +164,7 @@ const (
 	CodeNameTwice           Code = "name-twice"
 	CodeConfig              Code = "config"
 	CodeRestartPending      Code = "restart-pending"
+	CodeSettingsDiffer      Code = "settings-differ"
 	CodeHook                Code = "hook"
 	CodeMetrics             Code = "metrics"
 	CodeConditionsUnwritten Code = "conditions-unwritten"

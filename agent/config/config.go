@@ -11,7 +11,7 @@
 // [Config.Reload] tells which changes need a restart. Nothing here writes to the host.
 //
 // A new key is a field and its default here, a line each in schema.go and write.go, and an
-// explanation in reference.yaml. If a reload shall apply it, it is also in reload.go and in
+// explanation in reference.yaml; alike.go tells whether the hosts compare it. If a reload shall apply it, it is also in reload.go and in
 // docs/operate.md, and is read from Live of the cluster's Directory: Config has the settings from
 // the start of the agent.
 package config

@@ -300,7 +300,13 @@ func WithCandidate(text []byte, found detect.Found, vip netip.Prefix, features d
 	found.Agent, found.Server = nil, nil // the name is set below, since the file may have the section `kubernetes:`
 	section, _ := found.CandidateYAML(vip, features)
 	text = bytes.Replace(config.Editable(text), []byte(exampleCandidate), nil, 1)
-	text, err := yamledit.Merge(text, section)
+	var err error
+	if (config.Files{Main: config.File{Text: text}}).Written("candidate") != "" { // `candidate: false`, of an earlier decision
+		if text, err = config.Edit(text, config.DefaultPath, map[string]any{"candidate": nil}); err != nil {
+			return nil, nil, err
+		}
+	}
+	text, err = yamledit.Merge(text, section)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", config.DefaultPath, err)
 	}

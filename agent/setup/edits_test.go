@@ -90,6 +90,7 @@ func TestEditsInAnyOrder(t *testing.T) {
 		"Windows":           "\ufeff" + strings.ReplaceAll(joinedWithNodeName, "\n", "\r\n"),
 		"UTF-16":            "\xff\xfe" + strings.Join(strings.Split(joinedWithNodeName, ""), "\x00") + "\x00",
 		"no-break spaces":   strings.ReplaceAll(joinedWithNodeName, "  ", "\u00a0\u00a0"),
+		"no candidate":      "cluster: home # mine\nnode: n2\ncandidate: false\n",
 		"flow style":        "{cluster: home, node: 'n2'} # mine",
 		"indented":          "---\n  cluster: home # mine\n  node: n2\n  gossip:\n      key_file: /g\n  kubernetes: {}\n...\n",
 	} {

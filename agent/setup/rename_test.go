@@ -98,7 +98,7 @@ func TestRename(t *testing.T) {
 	text := before["etc/relevo.yaml"]
 	os.WriteFile(b.path("etc/relevo.yaml"), []byte(text+strings.Repeat("#", 64<<10-len(text))), 0o644) // no room for a longer name
 	before = tree(t, b.dir)
-	refused("kitchen", "nothing was changed, since the configuration would be invalid")
+	refused("kitchen", "nothing was changed, since the configuration cannot take")
 	os.WriteFile(b.path("etc/relevo.yaml"), []byte(text), 0o644)
 	before = tree(t, b.dir)
 	l.no["leave --dry-run"] = errors.New("without n2 there are 2 voters, and of these v3 is away")

@@ -25,6 +25,7 @@ func (r *Reporter) Register(mux *rpc.Mux) {
 		s := r.summarize(ctx, req)
 		if r.cluster.Port.Guest(from) {
 			s.Problems = s.problemsForGuest()
+			s.Settings = nil
 			if s.Backup != nil {
 				s.Backup.Request = nil
 				s.Backup.Applications = false

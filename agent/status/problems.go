@@ -176,6 +176,7 @@ func (in observations) memberProblems(out *problemList, s api.Status) {
 	in.clockProblems(out)
 	in.machineIDProblems(out)
 	in.releaseProblems(out)
+	in.settingProblems(out)
 }
 
 // releaseProblems adds the running members that are more than one release behind this one.

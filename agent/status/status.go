@@ -40,6 +40,8 @@ type Reporter struct {
 	// boardFindings holds what the last check of the board found wrong; nil = not checked yet.
 	boardFindings atomic.Pointer[[]api.Finding]
 
+	alike atomic.Pointer[alikeValues]
+
 	ownKubelet wait.Query[host.Kubelet]
 	nodes      wait.Query[[]kubeNode]
 	knocks     wait.Query[knocks]

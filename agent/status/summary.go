@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/readiness"
@@ -63,6 +64,8 @@ type Summary struct {
 	Update *api.Problem  `json:"update,omitempty"`
 	// AcceptsManual is this host's accept_manual_failover.
 	AcceptsManual bool `json:"accepts_manual,omitempty"`
+	// Settings has those that must be alike on several hosts. A guest neither gets nor sends them.
+	Settings []config.Alike `json:"settings,omitempty"`
 	// Leads is set while this host leads a job.
 	Leads bool `json:"leads,omitempty"`
 	// Recovering is set if this host is about to become the only voter.
@@ -126,6 +129,7 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 	s.Address = r.address()
 	s.Writes = r.parts.Synchronous.Writes()
 	s.AcceptsManual = r.cluster.Live.Load().AcceptManualFailover
+	s.Settings = r.alikeSettings()
 	s.ARMv6 = health.Machine() == "armv6l"
 	s.DiskFailure = r.cluster.DiskFailure()
 	s.NoRoom = r.cluster.Quorum.NoRoom()

@@ -98,7 +98,7 @@ func TestUnattended(t *testing.T) {
 			t.Error("it is still due")
 		}
 		ok(t, n3.Boot(stepContext(t)))
-		c.each(t, "sed -i '/^  never: true/d' /etc/relevo/relevo.yaml; systemctl reload relevo")
+		c.each(t, "sed -i '/^  never: true/d; /^updates: {/d' /etc/relevo/relevo.yaml; systemctl reload relevo")
 		c.waitReady(2*time.Minute, "n1", 0)
 		c.waitNoProblems()
 	})

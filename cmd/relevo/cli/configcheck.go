@@ -144,7 +144,7 @@ func (c configCheck) read() (files config.Files, hasMain bool, err error) {
 	for _, flag := range c.dropIns {
 		name, path, ok := strings.Cut(flag, "=")
 		if !ok || name != filepath.Base(name) || !config.IsDropIn(name) {
-			return files, false, fmt.Errorf("--drop-in %q: NAME=FILE is needed, with a NAME such as 50-mine.yaml", flag)
+			return files, false, fmt.Errorf("--drop-in %q: write NAME=FILE, with a NAME such as 50-mine.yaml", flag)
 		}
 		file, err := config.ReadFile(path)
 		if err != nil {
