@@ -342,6 +342,7 @@ func (a *agent) runComponents(ctx context.Context) error {
 
 // prepareToStop hands this host's duties over to other members before a requested stop. The components must still run.
 func (a *agent) prepareToStop(ctx context.Context) {
+	a.cluster.Stopping.Store(true)
 	a.notify.Stopping()
 	a.absence.Begin(ctx)
 	for _, hook := range a.registry.beforeStop {

@@ -45,6 +45,8 @@ type Status struct {
 	Failover Failover  `json:"failover"`
 	Writes   *Writes   `json:"writes,omitempty"` // null if no master tells
 	Standbys []Standby `json:"standbys"`         // those that are ready first
+	// Survival is what `relevo status --wait` waits for; null on a removed host.
+	Survival *Survival `json:"survival,omitempty"`
 	// MaxLag is how old a copy may be for an automatic promotion.
 	MaxLag float64 `json:"max_lag_seconds,omitempty"`
 	VIP    *VIP    `json:"vip"`   // null without a virtual IP
@@ -126,6 +128,13 @@ type Failover struct {
 	Why      []string `json:"why,omitempty"` // why it is not possible
 	// Manual means that an operator could promote To, and that the owner has accepted that. Possible is false then.
 	Manual bool `json:"manual,omitempty"`
+}
+
+// Survival tells whether the cluster would survive its master. Unlike [Failover], it rests only on what the master,
+// its successor and the voters have just said of themselves.
+type Survival struct {
+	Proven  bool   `json:"proven"`
+	Missing string `json:"missing,omitempty"` // the first reason why it is not
 }
 
 type Standby struct {

@@ -72,6 +72,8 @@ type Directory struct {
 	BootChecked atomic.Bool
 	// Recovering is set while this host is about to become the only voter, in `relevo recover`. Ops writes it.
 	Recovering atomic.Bool
+	// Stopping is set once the agent has been told to end.
+	Stopping atomic.Bool
 	// APIPortBlocked is set while a firewall keeps the other hosts from this candidate's API port. Package reach writes it.
 	APIPortBlocked atomic.Bool
 	// UnknownCaller wakes package trust when a call comes from a host that is not in the roster.

@@ -122,6 +122,7 @@ func merge(in observations) api.Status {
 		s.Problems[i].Passes = p.Code.Passes()
 	}
 	s.State = s.Verdict()
+	s.Survival = in.survival(s)
 	s.Fates = in.fates(s)
 	return s
 }

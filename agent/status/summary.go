@@ -70,6 +70,8 @@ type Summary struct {
 	Leads bool `json:"leads,omitempty"`
 	// Recovering is set if this host is about to become the only voter.
 	Recovering bool `json:"recovering,omitempty"`
+	// Stopping is set from the moment at which this agent is told to end. It may wait for its turn for long.
+	Stopping bool `json:"stopping,omitempty"`
 	// Suspended is set while the vote of this host does not count: the others have to renew it.
 	Suspended bool `json:"suspended,omitempty"`
 	// LacksCAKey is set if `relevo recover` would be refused on this host.
@@ -100,6 +102,7 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 		Arbiter:    r.cluster.Quorum.Leader(),
 		System:     r.systemID(),
 		Recovering: r.cluster.Recovering.Load(),
+		Stopping:   r.cluster.Stopping.Load(),
 		Suspended:  r.cluster.Quorum.Suspended(),
 		Unfit:      r.parts.Mastership.UnfitReason(),
 	}

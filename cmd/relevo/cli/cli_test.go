@@ -129,7 +129,7 @@ func TestExitCodes(t *testing.T) {
 		{[]string{"help", "stauts"}, ExitUsage, "", "unknown command \"stauts\": did you mean status?"},
 		{[]string{"help", "token", "create"}, ExitOK, "relevo token create [NAME]", ""},
 		{[]string{"get", "nodes", "-o", "wide"}, ExitUsage, "", "did you mean `relevo members`?"},
-		{[]string{"status", "--wacht"}, ExitUsage, "", "unknown flag: --wacht: did you mean --watch?"},
+		{[]string{"status", "--wacht"}, ExitUsage, "", "unknown flag: --wacht: did you mean --wait or --watch?"},
 		{[]string{"token", "create", "--uses", "many"}, ExitUsage, "", "relevo: --uses many: write a number, such as 3\n"},
 		{[]string{"switchover", "--wait", "5"}, ExitUsage, "", "--wait 5: write a number and its unit, such as 30s or 5m"},
 		{[]string{"token", "create", "--ttl", "soon"}, ExitUsage, "", "write for instance 12h, 30d or 1y"},

@@ -26,10 +26,12 @@ func coreExamples() map[string]string {
 		"relevo status": `
   relevo status
   relevo status --watch
+  relevo status --wait 5m
   relevo status -o json`,
 		"relevo members": `
   relevo members
-  relevo members -o json`,
+  relevo members -o json
+  sudo relevo members --self`,
 		"relevo services": `
   relevo services
   relevo services pi2

@@ -2,19 +2,61 @@ package cli
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/setup"
 )
 
 func newMembersCommand(a *App) *cobra.Command {
-	return QueryCommand[api.Members]{
+	cmd := QueryCommand[api.Members]{
 		Use:   "members",
 		Short: "List the hosts of the cluster",
-		Ask:   func(ctx context.Context, c *api.Client, _ []string) (api.Members, error) { return c.Members(ctx) },
-		Show:  func(p *Printer, m api.Members, _ []string) { showMembers(p, m) },
+		Long: "List the hosts of the cluster.\n\n" +
+			"--self tells whether this host is a member. It reads the host's files as root, and needs no\n" +
+			"agent. Exit code 0 means yes, 3 no, and 1 that it cannot tell. A host that was removed while\n" +
+			"it was off says yes until its agent has reached a member.",
+		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Members, error) { return c.Members(ctx) },
+		Show: func(p *Printer, m api.Members, _ []string) { showMembers(p, m) },
 	}.Command(a)
+	self := cmd.Flags().Bool("self", false, "only tell whether this host is a member")
+	cmd.MarkFlagsMutuallyExclusive("self", "watch")
+	listMembers := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !*self {
+			return listMembers(cmd, args)
+		}
+		return a.printSelf(Format(cmd.Flags().Lookup("output").Value.String()), setup.Paths{Config: config.DefaultPath})
+	}
+	return cmd
+}
+
+// printSelf carries out `relevo members --self`.
+func (a *App) printSelf(format Format, paths setup.Paths) error {
+	if a.Context != "" {
+		return errors.New("--self is about this host: leave --context out, and unset RELEVO_CONTEXT")
+	}
+	self, err := paths.Self()
+	if err != nil {
+		return AsRoot(fmt.Errorf("cannot tell whether this host is a member: %w", err))
+	}
+	if !self.Member {
+		a.Code = ExitDegraded
+	}
+	return a.Print(format, self, func(p *Printer) {
+		switch {
+		case self.Member:
+			p.Text("This host is %s in the cluster %s (%.8s…).", self.Node, self.Cluster, self.ClusterID)
+		case self.Removed:
+			p.Text("This host was %s in the cluster %s (%.8s…), and is no longer a member.", self.Node, self.Cluster, self.ClusterID)
+		default:
+			p.Text("This host is in no cluster.")
+		}
+	})
 }
 
 func showMembers(p *Printer, m api.Members) {

@@ -13,23 +13,27 @@ import (
 )
 
 func newStatusCommand(a *App) *cobra.Command {
+	survival := &survivalWait{app: a}
 	cmd := QueryCommand[api.Status]{
 		Use:   "status",
 		Short: "Show the state of the cluster, problems first",
 		Long: "Show the state of the cluster, problems first: master, quorum, replication lag, and\n" +
 			"whether a failover would work now.\n\n" +
 			"Exit code 3 unless the state is OK. With --check the exit codes are those of Nagios\n" +
-			"plug-ins: 0 OK, 1 warning, 2 critical, 3 unknown, or the agent does not respond.",
-		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Status, error) { return c.Status(ctx) },
-		Show: func(p *Printer, s api.Status, _ []string) { ShowStatus(p, s) },
-		Code: func(s api.Status) int {
-			if s.Verdict() != api.StateOK {
-				return ExitDegraded
-			}
-			return ExitOK
+			"plug-ins: 0 OK, 1 warning, 2 critical, 3 unknown, or the agent does not respond.\n\n" +
+			"--wait returns as soon as the cluster would survive its master, also if this agent is still\n" +
+			"starting. The exit code is then 0, whatever else is wrong. At the deadline it is 3, or 1 if\n" +
+			"the agent does not respond.",
+		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.Status, error) {
+			return survival.ask(ctx, c.Status)
 		},
+		Show: func(p *Printer, s api.Status, _ []string) { ShowStatus(p, s) },
+		Code: survival.exitCode,
 	}.Command(a)
 	addCheckFlag(a, cmd)
+	survival.addFlag(cmd)
+	cmd.MarkFlagsMutuallyExclusive("wait", "watch")
+	cmd.MarkFlagsMutuallyExclusive("wait", "check")
 	return cmd
 }
 
