@@ -141,17 +141,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 			return fmt.Errorf("nothing was changed: %w", err)
 		}
 	}
-	addrs := withPort(j.Address, cfg.Peer.Port)
-	if len(addrs) == 0 {
-		fmt.Fprintf(out, "Looking for members of the token's cluster (%s…) by mDNS, for up to %s.\n", t.ClusterPrefix()[:8], j.Wait)
-		ctx, cancel := context.WithTimeout(ctx, j.Wait)
-		addrs = j.find(ctx, cfg, t)
-		cancel()
-		if len(addrs) == 0 {
-			return fmt.Errorf("%w: mDNS found no member of the token's cluster within %s: check that a member is switched on and its agent is running, or name a member, for instance with --address 192.168.1.10", peer.ErrNobody, j.Wait)
-		}
-	}
-	in, err := peer.Join(ctx, peer.JoinConfig{Token: t, Node: node, Addresses: addrs, Dir: p.PKI, Gossip: p.Gossip, Leave: j.Leave})
+	in, err := j.askMembers(ctx, out, cfg, peer.JoinConfig{Token: t, Node: node, Dir: p.PKI, Gossip: p.Gossip, Leave: j.Leave})
 	if err != nil {
 		return err
 	}
@@ -223,6 +213,44 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 	}
 	fmt.Fprint(out, "\n"+p.nextSteps(j.atBoot))
 	return nil
+}
+
+// askMembers asks to be let in: at --address if there is one, and otherwise at the hosts under `join:` and then at
+// those that mDNS finds.
+func (j Join) askMembers(ctx context.Context, out io.Writer, cfg *config.Config, request peer.JoinConfig) (*peer.Joined, error) {
+	if len(j.Address) > 0 {
+		request.Addresses = withPort(j.Address, cfg.Peer.Port)
+		return peer.Join(ctx, request)
+	}
+	listedFailure := ""
+	if request.Addresses = listedPeers(cfg); len(request.Addresses) > 0 {
+		fmt.Fprintln(out, "Asking the hosts under `join:` in the configuration.")
+		in, err := peer.Join(ctx, request)
+		// The list may be outdated, or be that of the cluster which this host leaves.
+		unanswered := errors.Is(err, peer.ErrNobody) || errors.Is(err, peer.ErrImpostor)
+		if !unanswered || cfg.MDNS.Backend == config.BackendOff {
+			return in, err
+		}
+		listedFailure = "\nBefore that, the hosts under `join:` were asked: " + err.Error()
+	}
+	fmt.Fprintf(out, "Looking for members of the token's cluster (%s…) by mDNS, for up to %s.\n", request.Token.ClusterPrefix()[:8], j.Wait)
+	searching, cancel := context.WithTimeout(ctx, j.Wait)
+	defer cancel()
+	if request.Addresses = j.find(searching, cfg, request.Token); len(request.Addresses) == 0 {
+		return nil, fmt.Errorf("%w: mDNS found no member of the token's cluster within %s: check that a member is switched on and its agent is running, "+
+			"or name a member, for instance with --address 192.168.1.10%s", peer.ErrNobody, j.Wait, listedFailure)
+	}
+	return peer.Join(ctx, request)
+}
+
+// listedPeers returns the peer addresses of the hosts under `join:`. That list has gossip ports, so their peer port is
+// taken to be this host's.
+func listedPeers(cfg *config.Config) (addrs []string) {
+	for _, gossipAddr := range cfg.Join {
+		name, _, _ := net.SplitHostPort(gossipAddr) // the configuration was checked
+		addrs = append(addrs, net.JoinHostPort(name, strconv.Itoa(cfg.Peer.Port)))
+	}
+	return addrs
 }
 
 // awaitAgent waits until the agent answers and has found the other members, so that the next command

@@ -1,14 +1,18 @@
 package setup
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"log/slog"
+	"net"
 	"os"
 	"strings"
 	"testing"
 
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // member runs the peer port of the host in a box. It accepts every host that has the token.
@@ -119,4 +123,31 @@ func TestJoinByToken(t *testing.T) {
 	}
 	b.mustFail("already belongs", "", "join", "--address", other, foreign.String())
 	a.mustFail("already belongs", "", "join", "--address", other, foreign.String())
+}
+
+// TestJoinAsksListedHosts: mDNS finds nobody here. The ports under `join:` are gossip's.
+func TestJoinAsksListedHosts(t *testing.T) {
+	first := newBox(t)
+	first.must("", "init", "--cluster", "home", "--node", "n1")
+	var token, foreign peer.Token
+	_, port, _ := net.SplitHostPort(first.member(t, &token))
+	other := newBox(t)
+	other.must("", "init", "--cluster", "home", "--node", "m1")
+	other.member(t, &foreign)
+
+	b := newBox(t)
+	b.configure("n2", "join: ['127.0.0.1:7945']\n")
+	if err := durable.Edit(b.path("etc/relevo.yaml"), func(text []byte) ([]byte, error) {
+		return bytes.Replace(text, []byte("peer: {"), []byte("peer: {port: "+port+", "), 1), nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	// A list that leads to another cluster does not end the search.
+	_, err := b.relevo("", "join", "--no-start", "--wait", "10ms", foreign.String())
+	if !errors.Is(err, peer.ErrNobody) || !strings.Contains(err.Error(), "mDNS found no") || !strings.Contains(err.Error(), "127.0.0.1:"+port) {
+		t.Errorf("with another cluster's token: %v", err)
+	}
+	if out := b.must("", "join", "--no-start", "--wait", "10ms", token.String()); !strings.Contains(out, "now n2 in the cluster home") {
+		t.Error(out)
+	}
 }

@@ -6,10 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -130,7 +128,6 @@ func (f *Init) lookAround(ctx context.Context, p *target) error {
 }
 
 // findClusters returns the clusters that mDNS shows, and those of the hosts under `join:` of c.
-// Their peer port is taken to be this host's.
 func (f *Init) findClusters(ctx context.Context, c *config.Config) (near []api.Neighbour) {
 	ctx, cancel := context.WithTimeout(ctx, LookFor)
 	defer cancel()
@@ -138,10 +135,9 @@ func (f *Init) findClusters(ctx context.Context, c *config.Config) (near []api.N
 	var wg sync.WaitGroup
 	if f.memberAt != nil {
 		members = make([]peer.Membership, len(c.Join))
-		for i, gossipAddr := range c.Join {
-			name, _, _ := net.SplitHostPort(gossipAddr) // the configuration was checked
+		for i, addr := range listedPeers(c) {
 			// Before the first init no agent runs there, so an error is no obstacle.
-			wg.Go(func() { members[i], _ = f.memberAt(ctx, net.JoinHostPort(name, strconv.Itoa(c.Peer.Port))) })
+			wg.Go(func() { members[i], _ = f.memberAt(ctx, addr) })
 		}
 	}
 	if f.backend != "" {

@@ -13,8 +13,9 @@ func newJoinCommand(a *App) *cobra.Command {
 		Use:   "join TOKEN|FILE|-",
 		Short: "Add this host to a cluster",
 		Long: "Add this host to a cluster, with a token from `relevo token create` on a member. The host\n" +
-			"finds the members by mDNS, and joins only that token's cluster. The host's private key never\n" +
-			"leaves it. Case and hyphens in TOKEN do not matter.\n\n" +
+			"asks the members under `join:` in its configuration, then those that mDNS finds, and joins\n" +
+			"only that token's cluster. Its private key never leaves it. Case and hyphens in TOKEN do not\n" +
+			"matter.\n\n" +
 			"FILE holds a token, the whole line `sudo relevo join …`, or an invitation from\n" +
 			"`relevo invite`; - reads the same from the standard input.\n\n" +
 			"A host that has the binaries and units of the control plane becomes a candidate for master.\n" +
