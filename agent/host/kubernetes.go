@@ -220,7 +220,10 @@ func (k *kubeCluster) MarkOutOfService(ctx context.Context, host, addr, why stri
 		return false, fmt.Errorf("Kubernetes has no Node of %[1]s: `kubectl get nodes` lists them. If it was deleted while a volume still waits for it, "+
 			"type `echo '{\"apiVersion\":\"v1\",\"kind\":\"Node\",\"metadata\":{\"name\":%[2]q}}' | kubectl create -f -` and try again", host, names[host])
 	case kubeletAnswers(ctx, nodes[i].Address):
-		return false, fmt.Errorf("%s is on, since it answers at %s: if only its agent has stopped, type `sudo systemctl restart relevo` there; otherwise switch it off first, or two could write the same data", host, nodes[i].Address)
+		// A new card cannot be told from an old one whose kubelet has stopped, and whose containers still run.
+		return false, fmt.Errorf("%s is on, since it answers at %s: if only its agent has stopped, type `sudo systemctl restart relevo` there; "+
+			"otherwise switch it off first, or two could write the same data. "+
+			"If a new card or another device has that address now, unplug it, repeat this command, and plug it in again", host, nodes[i].Address)
 	}
 	return nodes[i].Off && !nodes[i].FenceTaint, client.MarkOff(ctx, nodes[i].Name, host, why)
 }

@@ -189,6 +189,9 @@ func (k knocks) advise(problems problemList) {
 			if !blocked { // the others still form a cluster, so a firewall is unlikely
 				advice = areOn(on) + ", but relevo does not run: `sudo systemctl start relevo` there, unless it is shutting down or booting"
 			}
+			if !blocked && p.Code == api.CodeBoardLost && p.Case == "" {
+				advice += ". If it has a new card: unplug it, type `sudo relevo token create --replace " + p.Values.Node + " --off`, plug it in, and join it"
+			}
 		default:
 			continue
 		}

@@ -55,6 +55,22 @@ func TestAdviceWithStoppedAgent(t *testing.T) {
 	}
 }
 
+// TestAdviceWithNewCard: a new card at the old address refuses connections too, and starting relevo there does nothing.
+func TestAdviceWithNewCard(t *testing.T) {
+	problems := problemList{
+		{Code: api.CodeBoardLost, Values: about{Node: "n1"}},
+		{Code: api.CodeBoardLost, Values: about{Node: "n1"}, Case: api.CaseNoQuorum},
+		{Code: api.CodeBoardLost, Values: about{Node: "n1"}, Case: api.CaseNeeded},
+		{Code: api.CodeBoardLost, Values: about{Node: "n2"}},
+	}
+	knocks{silence: map[string]silence{"n1": refusing}}.advise(problems)
+	for i, p := range problems {
+		if told := strings.Contains(p.Do, "new card: unplug it, type `sudo relevo token create --replace n1 --off`"); told != (i == 0) {
+			t.Errorf("%+v", p)
+		}
+	}
+}
+
 // TestAdviceWithAcceptingHost: each advice to look at its power first says that it is on.
 func TestAdviceWithAcceptingHost(t *testing.T) {
 	var problems problemList
