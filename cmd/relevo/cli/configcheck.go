@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent"
 	"relevo.dev/relevo/agent/api"
@@ -117,6 +118,11 @@ func (c configCheck) run(ctx context.Context) (*configVerdict, error) {
 	if c.otherHost {
 		return v, nil
 	}
+	if c.path == config.DefaultPath && len(c.dropIns) == 0 {
+		if err := checkAgentReads(v.Files); err != nil {
+			return nil, err
+		}
+	}
 	if err := c.checkHost(ctx, cfg, v); err != nil {
 		if c.path != c.installed {
 			return nil, fmt.Errorf("%s does not fit this host (add --other-host if it is for another): %w", c.path, err)
@@ -154,6 +160,27 @@ func (c configCheck) read() (files config.Files, hasMain bool, err error) {
 		files = files.Replace(file)
 	}
 	return files, hasMain, nil
+}
+
+// checkAgentReads refuses files that the agent cannot read. It runs as root, but without root's right to ignore modes.
+func checkAgentReads(paths []string) error {
+	for _, path := range paths {
+		var file unix.Stat_t
+		if unix.Stat(path, &file) == nil && !readableByAgent(file) {
+			return fmt.Errorf("the agent cannot read %s, which is private to another user: type `sudo chown root %[1]s`", path)
+		}
+	}
+	return nil
+}
+
+func readableByAgent(file unix.Stat_t) bool {
+	switch {
+	case file.Uid == 0:
+		return true
+	case file.Gid == 0:
+		return file.Mode&unix.S_IRGRP != 0
+	}
+	return file.Mode&unix.S_IROTH != 0
 }
 
 func exists(path string) bool {
