@@ -30,7 +30,7 @@ func TestUse(t *testing.T) {
 	s.run("Backup", func(t *testing.T, c *cluster) { backupTests(t, c, commonOptions) }) // last, because it loses the cluster
 }
 
-// TestUpkeep restarts agents, and changes keys, names, addresses and the package.
+// TestUpkeep restarts agents, and changes settings, keys, names, addresses and the package.
 func TestUpkeep(t *testing.T) {
 	o := commonOptions
 	o.ttl = longLease
@@ -38,6 +38,7 @@ func TestUpkeep(t *testing.T) {
 	s.run("Journald", journaldTest)
 	s.run("Bugreport", bugreportTests)
 	s.run("Restart", restartTests)
+	s.run("Settings", settingsTests)
 	s.run("Rotate", rotateTests)
 	s.run("Rename", renameTests)
 	s.run("Network", networkTests)
