@@ -127,7 +127,7 @@ func TestInitStandby(t *testing.T) {
 		"the server":       {runs: []string{"k3s.service"}, answer: "no"},
 		"both":             {runs: []string{"k3s.service", "k3s-agent.service"}},
 		"nothing yet":      {},
-		"nothing, and new": {answer: "yes"},
+		"nothing, and new": {answer: "yes\n"},
 		"nothing, and not": {answer: "\n", fails: "run `sudo relevo init` on the host that has the control plane"},
 		"it shall not be":  {voteOnly: true, fails: "remove the section `candidate:`"},
 		"another address":  {vip: "192.168.1.5", fails: "set candidate.vip there"},
