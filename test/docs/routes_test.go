@@ -55,7 +55,7 @@ func routeReference(t *testing.T, m *markdown) {
 	m.row("TCP, `http.listen`", "none", "`/metrics`, `/healthz`, `/readyz`")
 	m.line("\n```sh\nsudo curl --unix-socket /run/relevo/relevo.sock http://relevo/v1/status")
 	m.line(`sudo curl --unix-socket /run/relevo/relevo.sock http://relevo/v1/do -d '{"verb": "switchover", "to": "pi2", "dry_run": true}'`)
-	m.line("```\n\nAn error is `{\"error\": \"…\"}` with the status 400 (malformed), 403 (not permitted), 409 (refused in this state) or 503 (unavailable).")
+	m.line("```\n\nThe answer to a verb has `\"unchanged\": true` if all was as requested already. An error is `{\"error\": \"…\"}` with the status 400 (malformed), 403 (not permitted), 409 (refused in this state) or 503 (unavailable).")
 
 	m.line("\n## Routes\n\nFor the `--action` of a credential, the name of a route is the first word of its path after `/v1`, and that of a verb is the verb. `status` is always allowed.")
 	m.table("route", "lowest role", "purpose")
