@@ -124,6 +124,9 @@ contents:
   - src: packaging/examples/hooks/led
     dst: /usr/share/doc/relevo/examples/hooks/led
     file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: packaging/examples/ansible/
+    dst: /usr/share/doc/relevo/examples/ansible
+    file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: CHANGELOG.md
     dst: /usr/share/doc/relevo/CHANGELOG.md
     file_info: {mode: 0644, mtime: "${MTIME}"}

@@ -1,5 +1,5 @@
 # The tests, in tiers; docs/dev/testing.md explains them. Nothing here runs a failed test again.
-.PHONY: test test-build test-whole test-volumes test-others vet lint vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
+.PHONY: test test-build test-whole test-volumes test-others vet lint lint-ansible vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
 
 RESULTS ?= .cache/results
 # LABS is the number of labs with hosts that run at once.
@@ -88,6 +88,9 @@ lint: vet ## vet, gofmt, staticcheck, no file over 500 lines
 	go run ./test/style $(STYLED)
 	$(TOOL) staticcheck -tags $(ALL_TAGS) ./...
 
+lint-ansible: ## check the Ansible role (ansible-lint)
+	cd packaging/examples/ansible && ansible-lint --offline --strict --nocolor -q </dev/null 2>&1
+
 vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for a copy of Go's database)
 	$(TOOL) govulncheck -db $(or $(VULNDB),https://vuln.go.dev) ./...
 
@@ -144,6 +147,7 @@ SLOW_PARTS = ^TestOutages$$/^(OldImage|ByHand|Foreign)$$ ^TestUse$$/^(Replica|Ku
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestFence$$/^(the_cable_is_pulled._and|the_agent_has_no_file|the_agent_is_stopped) \
 	^TestAutoFailover$$/^(its_host_is_shut_down|relevo_reboots_its_host|the_switch_is_off|relevo_is_removed)$$ ^TestLAN$$/^a_partition$$ \
+	^TestAnsible$$/^(add|change|upgrade|replace) \
 	^TestKubeadm$$/^(switchover|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
 labs: FORMAT = testname
 labs:

@@ -46,6 +46,8 @@ type Options struct {
 	Resolvers bool
 	// Servers adds to Resolvers sshd, dropbear, Kea and busybox, disabled.
 	Servers bool
+	// SSH adds sshd, Python, sudo and the user SSHUser to the base image.
+	SSH bool
 	// K3s adds what k3s needs to the base image; see InstallK3s.
 	K3s bool
 	// Kubeadm adds what a cluster of kubeadm needs to the base image; see InstallKubeadm.
@@ -147,6 +149,9 @@ func Image(ctx context.Context, o Options) (string, error) {
 	}
 	if err == nil && o.Servers {
 		base, err = serversLayer.on(ctx, o.Out, base)
+	}
+	if err == nil && o.SSH {
+		base, err = sshLayer.on(ctx, o.Out, base)
 	}
 	switch {
 	case err != nil:

@@ -33,7 +33,7 @@ func main() {
 func prepare(ctx context.Context) (path []string, err error) {
 	g, ctx := errgroup.WithContext(ctx)
 	out := os.Stderr
-	for _, o := range []hosts.Options{{Kube: true}, {Kubeadm: true}, {K3s: true, Apps: true, NAS: true}} {
+	for _, o := range []hosts.Options{{Kube: true}, {SSH: true}, {Kubeadm: true}, {K3s: true, Apps: true, NAS: true}} {
 		o.Out = out
 		g.Go(func() error { _, err := hosts.Image(ctx, o); return err })
 	}
@@ -44,6 +44,12 @@ func prepare(ctx context.Context) (path []string, err error) {
 		// Unit tests compare with these, and are skipped without them.
 		if err := hosts.Install(ctx, out, map[string]string{"bzip2": "bzip2", "groff": "groff-base", "perl": "perl", "dbus-daemon": "dbus-daemon", "systemd-analyze": "systemd", "git": "git", "rsync": "rsync",
 			"apt-ftparchive": "apt-utils", "gpg": "gpg", "gpg-agent": "gpg-agent", "gpgv": "gpgv"}); err != nil {
+			return err
+		}
+		if err := hosts.InstallAnsible(ctx, out); err != nil {
+			return err
+		}
+		if err := hosts.Install(ctx, out, map[string]string{"ansible-lint": "ansible-lint"}); err != nil {
 			return err
 		}
 		if _, err := hosts.EnsureBrowser(ctx, out); err != nil {

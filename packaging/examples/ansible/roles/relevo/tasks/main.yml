@@ -1,0 +1,84 @@
+---
+- name: Look at the hosts
+  ansible.builtin.import_tasks: survey.yml
+
+- name: Prepare the hosts on which no agent works
+  when: relevo_idle or ansible_check_mode
+  block:
+    - name: Install
+      ansible.builtin.import_tasks: packages.yml
+
+    - name: Configure
+      ansible.builtin.import_tasks: drop-in.yml
+
+# An agent counts as started only when it has found the others, so nothing waits for the unit.
+- name: Start the agent of a member
+  ansible.builtin.systemd:
+    name: relevo.service
+    state: started
+    enabled: true
+    no_block: true
+  when:
+    - inventory_hostname in relevo_members and relevo_agent_stopped
+    - not (ansible_check_mode and relevo_outdated)
+
+- name: Create the cluster
+  ansible.builtin.include_tasks: init.yml
+  when: relevo_founders | length > 0
+
+- name: Report the hosts that would join a new cluster
+  ansible.builtin.debug:
+    msg: "{{ relevo_node }} would {{ 'create' if inventory_hostname in relevo_founders else 'join' }} the cluster {{ relevo_cluster }}."
+  changed_when: true
+  when: ansible_check_mode and not relevo_members
+
+- name: Complete the cluster
+  when: relevo_members or not ansible_check_mode
+  block:
+    - name: Stop after a failure
+      ansible.builtin.import_tasks: all-well.yml
+
+    - name: Ask the members for the status
+      ansible.builtin.command: relevo status --output json
+      delegate_to: "{{ item }}"
+      loop: "{{ relevo_members + relevo_founders }}"
+      register: relevo_statuses
+      ignore_unreachable: true
+      check_mode: false
+      changed_when: false
+      failed_when: false
+      when: relevo_leads and (relevo_joiners or relevo_control_plane == 'k3s')
+
+    - name: Choose the member that creates tokens and deploys, if possible one with a quorum
+      ansible.builtin.set_fact:
+        relevo_contact: "{{ (relevo_quorate | map(attribute='item') | list + relevo_members + relevo_founders) | first }}"
+        relevo_had_master: "{{ relevo_quorate | map(attribute='stdout') | map('from_json') | selectattr('term') | list | length > 0 }}"
+      run_once: true  # noqa run-once
+      vars:
+        relevo_quorate: >-
+          {{ relevo_statuses.results | selectattr('stdout', 'defined') | selectattr('stdout', 'search', '"have_quorum": *true') | list }}
+
+    - name: Add hosts
+      ansible.builtin.include_tasks: join.yml
+      when: relevo_joiners | length > 0
+
+    # Until there is a master, a host that is no member may have the k3s server, and a new one would be a second cluster.
+    - name: Deploy k3s
+      ansible.builtin.include_tasks: k3s.yml
+      when:
+        - relevo_control_plane == 'k3s'
+        - relevo_had_master or not relevo_hosts | difference(relevo_members + relevo_reached)
+
+    - name: Upgrade and configure the running agents
+      ansible.builtin.import_tasks: turns.yml
+
+- name: Stop after a failure
+  ansible.builtin.import_tasks: all-well.yml
+
+- name: Wait until the cluster would survive its master
+  ansible.builtin.command: relevo status --wait {{ relevo_wait | quote }}
+  run_once: true  # noqa run-once
+  changed_when: false
+  when:
+    - relevo_require_failover | bool
+    - not relevo_outsiders | difference(relevo_reached)

@@ -1,0 +1,91 @@
+---
+- name: Check the variables
+  ansible.builtin.assert:
+    that:
+      - relevo_version is defined
+      - inventory_hostname in relevo_hosts
+      - relevo_control_plane in ['k3s', 'units']
+      - relevo_settings is mapping
+    fail_msg: "Set relevo_version, and put all hosts of the cluster into the group relevo. docs/ansible.md lists the variables."
+    quiet: true
+
+# vars/main.yml names the lines.
+- name: Look at this host
+  ansible.builtin.shell: |
+    set -e
+    dpkg --print-architecture
+    systemctl show --property=ActiveState --value relevo.service
+    hostname --all-ip-addresses
+    sha1sum /etc/relevo/relevo.d/{{ relevo_drop_in_name }} 2>/dev/null || echo none
+    dpkg-query --show --showformat='${Package} ${Version} ${db:Status-Status}\n' relevo relevo-web relevo-apps relevo-cloudy 2>/dev/null || true
+  register: relevo_probe
+  check_mode: false
+  changed_when: false
+
+- name: Note which hosts take part in this run
+  ansible.builtin.set_fact:
+    relevo_reached: "{{ ansible_play_batch }}"
+
+# Hosts outside --limit are asked too. Without the package, or with release 8, only the configuration can tell.
+- name: Ask every host whether it is a member
+  ansible.builtin.shell: |
+    relevo members --self --output json
+    code=$?
+    [ $code = 2 ] || [ $code = 127 ] || exit $code
+    [ -e /etc/relevo/relevo.yaml ] || exit 3
+  delegate_to: "{{ item }}"
+  loop: "{{ relevo_hosts | difference(ansible_play_hosts_all | difference(ansible_play_hosts)) }}"
+  register: relevo_survey
+  ignore_unreachable: true
+  check_mode: false
+  changed_when: false
+  failed_when: false
+  when: relevo_leads
+
+- name: Note the answers
+  ansible.builtin.set_fact:
+    relevo_members: "{{ relevo_answers | selectattr('rc', 'eq', 0) | map(attribute='item') | list }}"
+    relevo_outsiders: "{{ relevo_answers | selectattr('rc', 'eq', 3) | map(attribute='item') | list }}"
+    relevo_selves: "{{ dict(relevo_objects | map(attribute='item') | zip(relevo_objects | map(attribute='stdout') | map('from_json'))) }}"
+    relevo_errors: "{{ dict(relevo_answers | map(attribute='item') | zip(relevo_answers | map(attribute='stderr', default=''))) }}"
+  run_once: true  # noqa run-once
+  vars:
+    relevo_answers: "{{ relevo_survey.results | selectattr('rc', 'defined') | list }}"
+    relevo_objects: "{{ relevo_answers | selectattr('stdout', 'defined') | selectattr('stdout', 'match', '{') | list }}"
+
+- name: Refuse a host that cannot tell
+  ansible.builtin.fail:
+    msg: "{{ relevo_errors[inventory_hostname] | default('`relevo members --self` could not be run', true) }}"
+  when: inventory_hostname in relevo_unknown
+
+- name: Refuse hosts of different clusters
+  ansible.builtin.fail:
+    msg: "The hosts belong to different clusters: `sudo relevo members --self` on each tells to which."
+  when: relevo_selves.values() | selectattr('member') | map(attribute='cluster_id') | unique | list | length > 1
+
+- name: Refuse to create what may be a second cluster
+  ansible.builtin.fail:
+    msg: >-
+      No member was reached, and {{ (relevo_unknown + relevo_removed) | join(', ') }} may know of a cluster, so none is created.
+      Switch a member on. If there is no cluster, take those hosts out of the inventory.
+  when: relevo_founders and (relevo_unknown or relevo_removed)
+
+- name: Refuse to create the cluster on another host than the first
+  ansible.builtin.fail:
+    msg: "A new cluster begins on {{ relevo_founders[0] }}, the first host of the inventory: include it in this run."
+  when: relevo_founders | difference(relevo_reached) | length > 0
+
+- name: Refuse a host that was removed
+  ansible.builtin.fail:
+    msg: >-
+      {{ inventory_hostname }} was removed from the cluster. Take it out of the inventory,
+      or let it join again with `-e relevo_replace={{ inventory_hostname }}`.
+  when: inventory_hostname in relevo_removed and not relevo_replaces
+
+- name: Refuse a part of an address as a name
+  ansible.builtin.fail:
+    msg: "The inventory has an address in the place of this host's name: set relevo_node."
+  when: inventory_hostname in relevo_outsiders and relevo_node | string is match('[0-9]+$')
+
+- name: Stop after a refusal
+  ansible.builtin.import_tasks: all-well.yml

@@ -1,0 +1,212 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/test/hosts"
+)
+
+// Exit codes of ansible-playbook.
+const (
+	playFailed      = 2
+	playUnreachable = 4
+)
+
+// TestAnsible runs the package's role on hosts with units of their own. n3 only votes.
+func TestAnsible(t *testing.T) {
+	t.Parallel()
+	debFile(t, version)
+	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true, SSH: true})}
+	all, err := c.lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4", "card")
+	ok(t, err)
+	for _, h := range all {
+		c.nodes = append(c.nodes, &node{h})
+	}
+	n1, n2, n3, n4, card := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3], c.nodes[4]
+	c.kube, err = c.lab.InstallKube(within(t, 5*time.Minute), c.hostsOf(n1, n2, n4, card)...)
+	ok(t, err)
+	p := newPlaybook(t, c, "units", n1, n2)
+	p.list(t, "n3", n3, "relevo_candidate=false")
+	ok(t, c.lab.Boot(within(t, 2*time.Minute), all[:3]...))
+	ok(t, n1.WaitUnit(stepContext(t), "kube-apiserver.service", "active"))
+	c.startAudit(hosts.Units...)
+	p.write()
+
+	p.step("set up", func(t *testing.T) {
+		p.converge(t)
+		checkAdopted(t, n1)
+		p.checkStandbys(t, 1)
+		p.checkJournals(t)
+	})
+
+	p.step("add a host", func(t *testing.T) {
+		ok(t, n4.Boot(stepContext(t)))
+		p.list(t, "n4", n4, "")
+		p.preview(t)
+		p.converge(t, "--limit", "n4")
+		p.checkStandbys(t, 2)
+	})
+
+	p.step("change settings", func(t *testing.T) {
+		before := p.state(t)
+		p.set("interface", "missing0")
+		p.play(t, playFailed, "missing0")
+		p.checkState(t, before)
+		p.set("interface", nil)
+
+		p.set("lease_ttl", "14s")
+		p.interrupt(t, n2, "grep -q 14s /etc/relevo/relevo.d/*.yaml")
+		p.converge(t)
+		p.checkTurns(t, "n1")
+
+		pid := n1.must(t, "systemctl show -P MainPID relevo")
+		p.set("max_lag", "20s")
+		p.converge(t, "--limit", "n1")
+		if s, err := n1.status(stepContext(t)); err != nil || s.MaxLag != 20 || n1.must(t, "systemctl show -P MainPID relevo") != pid {
+			t.Errorf("max_lag was not reloaded: %v, %v", s.MaxLag, err)
+		}
+	})
+
+	p.step("upgrade", func(t *testing.T) {
+		n3.must(t, "relevo switchover n2")
+		p.useVersion(t, "0.1.1")
+		p.converge(t)
+		p.checkTurns(t, "n2")
+		if list := n3.must(t, "relevo members"); strings.Count(list, "0.1.1") != len(p.inventory) {
+			t.Errorf("not all hosts are upgraded:\n%s", list)
+		}
+		n3.must(t, "relevo switchover n1; relevo status --wait 90s")
+	})
+
+	p.step("replace the first host", func(t *testing.T) {
+		p.powerOff(n1)
+		if p.play(t, playUnreachable, "", "-e", "relevo_require_failover=false") {
+			t.Error("a host that is off has caused a change")
+		}
+		ok(t, card.Boot(stepContext(t)))
+		p.list(t, "n1", card, "")
+		p.play(t, playFailed, "so none is created", "-e", `{"ansible_port": "{{ 22 if inventory_hostname == 'n1' else 23 }}"}`)
+		p.play(t, playFailed, "-e relevo_replace=n1")
+		card.types(t, "members --self", 3, "in no cluster")
+		p.converge(t, "-e", "relevo_replace=n1")
+		card.types(t, "members --self", 0, "This host is n1 in the cluster home")
+		p.checkStandbys(t, 2)
+		p.checkJournals(t)
+	})
+}
+
+// TestAnsibleK3s lets the role deploy k3s. n1, which leads that, has to reboot for the memory cgroup.
+func TestAnsibleK3s(t *testing.T) {
+	t.Parallel()
+	debFile(t, version)
+	c := &bareCluster{cluster: &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{K3s: true, SSH: true})}}
+	c.bootBare(t, "", "n1")
+	added, err := c.lab.AddHosts(t.Context(), "card")
+	ok(t, err)
+	n1, n2, n3, n4, card := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3], &node{added[0]}
+	c.serveRelease(t)
+	c.startAudit(hosts.K3sUnit)
+	_, ofServer := hosts.K3sHere()
+	n1.k3sSettings(t, ofServer)
+	p := newPlaybook(t, c.cluster, "k3s", n1, n2, n3)
+	p.vars["relevo_k3s_args"] = []string{"--no-switchover"}
+
+	p.step("deploy", func(t *testing.T) {
+		p.preview(t)
+		p.converge(t)
+		n1.must(t, "test -e /boot/firmware/cmdline.txt.before-relevo")
+		p.checkStandbys(t, 2)
+	})
+	if t.Failed() {
+		return
+	}
+	c.kube, err = n1.K3sAdmin(stepContext(t))
+	ok(t, err)
+	p.write()
+
+	p.step("add a host", func(t *testing.T) {
+		p.list(t, "n4", n4, "")
+		p.interrupt(t, n1, `relevo deploy status -o json | grep -q '"state": *"running"'`)
+		p.play(t, 0, "")
+		n4.must(t, "systemctl is-active k3s-agent")
+		if p.play(t, 0, "") {
+			t.Error("the second run reports a change")
+		}
+	})
+
+	p.step("a new card at the first host's address", func(t *testing.T) {
+		p.insertCard(t, card, n1)
+		ok(t, card.BarePi(stepContext(t), true))
+		n2.waitPrints(t, "relevo status -o json", "If it has a new card")
+		p.converge(t, "-e", "relevo_replace=n1")
+		card.must(t, "systemctl is-active k3s-agent")
+		p.checkStandbys(t, 2)
+		p.checkJournals(t)
+	})
+}
+
+// TestAnsibleAdopts runs the role on a k3s cluster that its installer has set up.
+func TestAnsibleAdopts(t *testing.T) {
+	t.Parallel()
+	debFile(t, version)
+	c := newBareClusterOf(t, "", hosts.Options{SSH: true})
+	n1, n2, n3, card := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
+	ok(t, c.lab.BringK3s(within(t, 5*time.Minute), k3sVersion, c.hostsOf(n1, n2, n3)...))
+	_, ofServer := hosts.K3sHere()
+	n1.k3sSettings(t, ofServer)
+	const install = "curl -sfL https://get.k3s.io | INSTALL_K3S_SKIP_DOWNLOAD=true "
+	n1.must(t, install+"sh -")
+	token := n1.must(t, "cat "+hosts.K3sDir+"/server/token")
+	for _, n := range []*node{n2, n3} {
+		n.must(t, install+"K3S_URL=https://"+n1.IP.String()+":6443 K3S_TOKEN="+token+" sh -")
+		n.waitPrints(t, "ls "+hosts.K3sDir+"/agent", "server-ca.crt")
+	}
+	var err error
+	c.kube, err = n1.K3sAdmin(stepContext(t))
+	ok(t, err)
+	_, err = c.configMapCreator(n1.IP.String(), n3)(stepContext(t), "before-relevo")
+	ok(t, err)
+	p := newPlaybook(t, c.cluster, "k3s", n1, n2, n3)
+	p.write()
+
+	p.step("adopt", func(t *testing.T) {
+		p.converge(t)
+		p.checkStandbys(t, 2)
+		if _, found := c.storedObjects(n3).versions["before-relevo"]; !found {
+			t.Error("this is another Kubernetes")
+		}
+	})
+
+	p.step("a new card has booted before the old one is declared off", func(t *testing.T) {
+		ok(t, card.Shutdown(stepContext(t)))
+		p.insertCard(t, card, n1)
+		n2.waitPrints(t, "relevo lost n1 2>&1", "If a new card or another device has that address now, unplug it")
+		ok(t, card.LinkDown(stepContext(t)))
+		n2.types(t, "token create --replace n1 --off", 0, "n1 counts as off")
+		ok(t, card.Shutdown(stepContext(t)))
+		ok(t, card.Boot(stepContext(t)))
+		p.converge(t, "-e", "relevo_replace=n1")
+		p.checkStandbys(t, 2)
+	})
+}
+
+// TestAnsibleUpgrade lets the role take over a cluster of the latest release that was set up by hand.
+func TestAnsibleUpgrade(t *testing.T) {
+	t.Parallel()
+	debFile(t, version)
+	old, err := hosts.ReleasedDeb(t.Context(), os.Stderr, hosts.LatestRelease)
+	ok(t, err)
+	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true, SSH: true})}
+	c.setUp(options{ttl: longLease}, old)
+	p := newPlaybook(t, c, "units", c.nodes...)
+	p.write()
+	p.preview(t)
+	p.converge(t)
+	p.checkTurns(t, "n1")
+	c.waitReady(time.Minute, "n1", 1)
+}
