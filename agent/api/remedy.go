@@ -49,8 +49,9 @@ const (
 	RemedyInspectPod     Remedy = "inspect-pod"
 	RemedyPlugDevice     Remedy = "plug-device"
 	RemedyMoveBack       Remedy = "move-back"
-	RemedyAwaitReturn    Remedy = "await-return" // to its former host
-	RemedyReopenHost     Remedy = "reopen-host"  // that has the data of its hostPath
+	RemedyAwaitReturn    Remedy = "await-return"  // to its former host
+	RemedyReopenHost     Remedy = "reopen-host"   // that has the data of its hostPath
+	RemedyUncordonHome   Remedy = "uncordon-home" // the Node [Values.Other] of that host
 	RemedyPinToData      Remedy = "pin-to-data"
 	RemedyAcceptStray    Remedy = "accept-stray" // go on without that data
 	RemedyRestoreEarlier Remedy = "restore-earlier"

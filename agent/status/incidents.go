@@ -140,6 +140,8 @@ func incidentHosts(all problemList, summary *api.WorkloadSummary) (hosts []strin
 // belongsTo reports whether a problem follows from the failure of a host, which has affected some workloads.
 func belongsTo(p api.Problem, host string, workloads []api.WorkloadStatus, s api.Status) bool {
 	switch {
+	case p.Case == api.CaseCordoned: // It needs a step of its own, which the incident would hide.
+		return false
 	case p.Values.Node == host && (isKind(p, hostEffects) || awaitsAcceptance(p)):
 		return true
 	case p.Code == api.CodeWritesUnprotected:

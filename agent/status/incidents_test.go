@@ -104,6 +104,12 @@ func TestCordonDoesNotEndByItself(t *testing.T) {
 	if len(got) != 1 || got[0].Case != api.CaseCordoned || got[0].Values.Other != "n2.lan" || !strings.HasPrefix(got[0].Do, "`kubectl uncordon n2.lan`") {
 		t.Errorf("%+v", got)
 	}
+	stray := api.WorkloadStatus{Title: "flows", State: api.WorkloadImpaired, Incident: "n2"}
+	s := api.Status{Workloads: &api.WorkloadSummary{Total: 2, Affected: []api.WorkloadStatus{stray}, Interrupted: []api.WorkloadStatus{down}}}
+	s.Problems = groupIncidents(nil, s)
+	if got := s.Incidents(); len(got) != 2 {
+		t.Errorf("another service's trouble hides the cordon: %+v", got)
+	}
 }
 
 func TestIncidentHasTheRemediesOfItsHost(t *testing.T) {

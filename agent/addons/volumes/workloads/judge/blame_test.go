@@ -111,6 +111,12 @@ func TestBlame(t *testing.T) {
 			s.recordLoss(long)
 			s.Pods[0].Spec.NodeName = "n3"
 		}, "impaired: it runs without its data, which is on n2", "had in /srv/it's", true},
+		"a drain has started it empty": {hostPath, func(s *scene) {
+			s.recordLoss(long)
+			s.Pods[0].Spec.NodeName = "n3"
+			s.Hosts[1].Node.Cordoned = true
+		}, "impaired: it runs without its data, which is on n2",
+			"first `kubectl uncordon n2`, so that web can return to its data; or `sudo relevo workloads accept-loss web` goes on without what n2 had in /srv/it's", true},
 		"only its agent is down": {claimed, func(s *scene) {
 			s.protect(nil).Situation.Fault = plan.FaultAgent
 			s.lose(time.Second)

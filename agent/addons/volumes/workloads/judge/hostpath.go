@@ -81,6 +81,9 @@ func (w workload) describeStray(s *Service) {
 	case h.Name == "" || h.Removed || replaced:
 		s.Why = "it runs without its data, which is on the former " + s.DataOn
 		s.Advise(accept)
+	case w.cluster.fault(h) == "" && h.Node.Cordoned:
+		s.Values.Other = h.Node.Name
+		s.Advise(api.Way{Remedy: api.RemedyUncordonHome, Text: "first `kubectl uncordon " + h.Node.Name + "`, so that " + s.Title + " can return to its data"}, accept)
 	case w.cluster.fault(h) != "" || h.Node.Closed != "" || w.byOperator():
 		s.Advise(api.Way{Remedy: api.RemedyReopenHost, Text: "bring " + h.Name + " back into use, so that " + s.Title + " can return to its data"}, accept)
 	default:
