@@ -34,6 +34,11 @@ func TestPageGradesAsTheStatus(t *testing.T) {
 	c.Miss("is back")
 	c.change(func() { c.status.Fates[0].State = api.FateBack })
 	c.See("and is back.")
+
+	c.change(func() { // Others are down for a drain, which raises no alarm yet.
+		c.status.Workloads = &api.WorkloadSummary{Total: 8, Running: 4, Affected: []api.WorkloadStatus{{Title: "wiki", State: api.WorkloadImpaired, Incident: "pi2"}}}
+	})
+	c.See("Only 4 of 8 services run.")
 }
 
 // TestPageOfAHostThatIsOff: its last readings have their age, and mDNS's caches do not list its services again.

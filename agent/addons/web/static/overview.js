@@ -49,7 +49,7 @@ function headline(status) {
   const down = workloads?.affected?.filter(alarming) ?? [];
   const state = stateOf(status);
   const fewer = workloads?.running < workloads?.total;
-  if (down.length) return [t(down.length > 1 ? 'verdict.workloads' : 'verdict.workload', {...workloads, name: apart(down[0].title)}), sentence];
+  if (down.length) return [t(down.length > 1 || workloads.total - workloads.running > 1 ? 'verdict.workloads' : 'verdict.workload', {...workloads, name: apart(down[0].title)}), sentence];
   if (pause) return [t('verdict.paused'), sentence];
   if (state === 'ok') return [t(fewer || silentServices().length ? 'verdict.cluster' : 'verdict.ok'), fewer ? `${t('verdict.workloads', workloads)} ${sentence}` : sentence];
   return [t(fewer ? 'verdict.workloads' : workloads?.affected ? 'verdict.running' : `verdict.${state}`, workloads), sentence];

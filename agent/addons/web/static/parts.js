@@ -2,7 +2,7 @@
 
 import {h, speak} from './dom.js';
 import {t, language} from './words.js';
-import {known, noMaster} from './cluster.js';
+import {known, noMaster, serves} from './cluster.js';
 
 // withCode shows a text that has commands between backticks.
 export const withCode = text => text.split('`').map((part, i) => i % 2 ? h('code', part) : part);
@@ -11,7 +11,7 @@ export const withCode = text => text.split('`').map((part, i) => i % 2 ? h('code
 export const said = text => text && h('bdi', {lang: 'en'}, withCode(text));
 
 // whyUnknown shows why a question has no answer.
-export const whyUnknown = why => why === noMaster ? t('unknown.master') : said(why);
+export const whyUnknown = why => why !== noMaster ? said(why) : serves() ? '' : t('unknown.master'); // The status may be newer.
 
 // details folds sentences of the agent away.
 export const details = sentences => sentences.some(Boolean) && h('details', h('summary', t('details')), [...new Set(sentences)].map(text => h('p.quiet', said(text))));
