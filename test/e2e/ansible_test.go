@@ -90,7 +90,7 @@ func TestAnsible(t *testing.T) {
 		}
 		ok(t, card.Boot(stepContext(t)))
 		p.list(t, "n1", card, "")
-		p.play(t, playFailed, "so none is created", "-e", `{"ansible_port": "{{ 22 if inventory_hostname == 'n1' else 23 }}"}`)
+		p.play(t, playUnreachable, "so none is created", "-e", `{"ansible_port": "{{ 22 if inventory_hostname == 'n1' else 23 }}"}`)
 		p.play(t, playFailed, "-e relevo_replace=n1")
 		card.types(t, "members --self", 3, "in no cluster")
 		p.converge(t, "-e", "relevo_replace=n1")
