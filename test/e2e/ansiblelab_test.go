@@ -275,6 +275,16 @@ func (p *playbook) insertCard(t *testing.T, card, dead *node) {
 	ok(t, card.Readdress(stepContext(t), dead.IP))
 	ok(t, card.Boot(stepContext(t)))
 	p.list(t, dead.Name, card, "")
+	// The owner's machine remembers the hardware address of the dead host for a while.
+	ok(t, hosts.Until(within(t, 2*time.Minute), "sshd on the new card", func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		conn, err := p.lab.DialContext(ctx, "tcp", card.IP.String()+":22")
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	}))
 }
 
 // step runs a subtest, unless one before it has failed.
