@@ -169,16 +169,17 @@ func TestAnsibleAdopts(t *testing.T) {
 	var err error
 	c.kube, err = n1.K3sAdmin(stepContext(t))
 	ok(t, err)
-	_, err = c.configMapCreator(n1.IP.String(), n3)(stepContext(t), "before-relevo")
-	ok(t, err)
+	before := c.startWriterTo("127.0.0.1", n1, "before")
+	before.waitFor(t, 3, time.Minute)
+	before.end()
 	p := newPlaybook(t, c.cluster, "k3s", n1, n2, n3)
 	p.write()
 
 	p.step("adopt", func(t *testing.T) {
 		p.converge(t)
 		p.checkStandbys(t, 2)
-		if _, found := c.storedObjects(n3).versions["before-relevo"]; !found {
-			t.Error("this is another Kubernetes")
+		if lost := c.check(before, n3); len(lost) > 0 {
+			t.Errorf("writes from before the adoption are lost: %v", lost)
 		}
 	})
 
