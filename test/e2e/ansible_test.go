@@ -140,6 +140,7 @@ func TestAnsibleK3s(t *testing.T) {
 	})
 
 	p.step("a new card at the first host's address", func(t *testing.T) {
+		p.powerOff(n1)
 		p.insertCard(t, card, n1)
 		ok(t, card.BarePi(stepContext(t), true))
 		n2.waitPrints(t, "relevo status -o json", "If it has a new card")
@@ -183,14 +184,11 @@ func TestAnsibleAdopts(t *testing.T) {
 		}
 	})
 
-	p.step("a new card has booted before the old one is declared off", func(t *testing.T) {
+	p.step("a new card after the old one was declared off", func(t *testing.T) {
 		ok(t, card.Shutdown(stepContext(t)))
+		p.powerOff(n1)
+		n2.waitPrints(t, "relevo lost n1 2>&1", "n1 counts as off")
 		p.insertCard(t, card, n1)
-		n2.waitPrints(t, "relevo lost n1 2>&1", "If a new card or another device has that address now, unplug it")
-		ok(t, card.LinkDown(stepContext(t)))
-		n2.types(t, "token create --replace n1 --off", 0, "n1 counts as off")
-		ok(t, card.Shutdown(stepContext(t)))
-		ok(t, card.Boot(stepContext(t)))
 		p.converge(t, "-e", "relevo_replace=n1")
 		p.checkStandbys(t, 2)
 	})

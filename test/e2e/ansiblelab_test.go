@@ -269,9 +269,8 @@ func (p *playbook) checkStandbys(t *testing.T, want int) {
 	p.nodes[2].waitPrints(t, `relevo status -o json | grep -o '"ready": *true' | wc -l`, fmt.Sprint(want))
 }
 
-// insertCard cuts the power of a host, and boots a new one with its address and its line in the inventory.
+// insertCard boots a new host with the address of a dead one, and its line in the inventory.
 func (p *playbook) insertCard(t *testing.T, card, dead *node) {
-	p.powerOff(dead)
 	ok(t, card.Readdress(stepContext(t), dead.IP))
 	ok(t, card.Boot(stepContext(t)))
 	p.list(t, dead.Name, card, "")
