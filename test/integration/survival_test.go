@@ -43,6 +43,8 @@ func TestSurvivalIsProven(t *testing.T) {
 					t.Fatalf("%s does not serve", master.Name)
 				}
 				master.Crash()
+				// For a third of a lease after an announced restart, the arbiter still grants the master that wait.
+				w.Until(time.Minute, standby.Name+" takes over", standby.Serving)
 				takesOverFrom(standby, n1)
 			})
 		})
