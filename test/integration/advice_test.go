@@ -26,6 +26,9 @@ var advisedCommand = regexp.MustCompile("`(?:sudo )?relevo ([^`]+)`( on [nvm][0-
 func advised(message string) (commands []string) {
 	for _, m := range advisedCommand.FindAllStringSubmatch(message, -1) {
 		verb, _, _ := strings.Cut(m[1], " ")
+		if strings.HasSuffix(m[1], "--off") { // That is for a new card at the old address, which no host here gets.
+			continue
+		}
 		if !slices.Contains([]string{"status", "history", "explain", "members", "health", "doctor", "diff-lost", "join"}, verb) {
 			commands = append(commands, m[1]+m[2])
 		}
