@@ -26,8 +26,7 @@ func coreExamples() map[string]string {
 		"relevo status": `
   relevo status
   relevo status --watch
-  relevo status --wait 5m
-  relevo status -o json`,
+  relevo status --wait 5m`,
 		"relevo members": `
   relevo members
   relevo members -o json
