@@ -96,7 +96,7 @@ func merge(in observations) api.Status {
 	s.Reserve = len(v.Servers) > 0 && slices.Contains(in.reserveVoters(), s.Node)
 	s.Master = in.master()
 	if s.Master != nil {
-		s.Writes = in.answers[s.Master.Node].Writes
+		s.Writes = withoutRemovedStorers(in.answers[s.Master.Node].Writes, v)
 	}
 	in.addStandbys(&s)
 	s.NoDeploy = in.noDeploy()
@@ -155,4 +155,14 @@ func readyFirst(x, y api.Standby) int {
 		return -1
 	}
 	return 1
+}
+
+// withoutRemovedStorers leaves out the disks of hosts that were removed. The master counts on one until it misses a write.
+func withoutRemovedStorers(writes *api.Writes, v cluster.View) *api.Writes {
+	if writes == nil || len(v.Servers) == 0 {
+		return writes
+	}
+	current := *writes
+	current.Stored = slices.DeleteFunc(slices.Clone(writes.Stored), func(node string) bool { return !v.Includes(node) })
+	return &current
 }
