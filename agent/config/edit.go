@@ -58,9 +58,12 @@ func ParseEdited(text []byte, path string, keys ...string) (*Config, error) {
 	return effective, nil
 }
 
+// ErrOverridden is the cause of [Overridden].
+var ErrOverridden = errors.New("relevo never edits a drop-in")
+
 // Overridden returns the error of a command that has to change a key which a drop-in sets.
 func Overridden(key, dropIn string, line int) error {
-	return fmt.Errorf("%s:%d sets %s, and overrides relevo.yaml; relevo never edits a drop-in: change or remove the key there, then run the command again", dropIn, line, key)
+	return fmt.Errorf("%s:%d sets %s, and overrides relevo.yaml; %w: change or remove the key there, then run the command again", dropIn, line, key, ErrOverridden)
 }
 
 // Editable prepares the text of a configuration for package yamledit. [Parse] also accepts other encodings and

@@ -29,6 +29,11 @@ func settingsTests(t *testing.T, c *cluster) {
 	m.waitUntil(t, "to use the new settings", lacks(api.CodeRestartPending))
 	c.voter().waitUntil(t, "to compare the candidates", lists(api.CodeSettingsDiffer))
 
+	t.Log("an edit that a drop-in overrides")
+	m.must(t, "echo 'backup: {folder: /root/there}' >>"+dropIn+"; mkdir /root/elsewhere")
+	m.types(t, "backup --nightly --no-start /root/elsewhere", 1, dropIn+":3")
+	m.must(t, "rmdir /root/elsewhere")
+
 	t.Log("a file that only another user can read")
 	m.must(t, "chown nobody:nogroup "+dropIn+"; chmod 600 "+dropIn)
 	m.types(t, "config check", 1, "chown root")

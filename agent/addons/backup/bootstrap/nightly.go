@@ -2,7 +2,9 @@ package bootstrap
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/setup"
@@ -38,7 +40,9 @@ func OfferNightly(ctx context.Context, d setup.Dialogue, path string, conf, pres
 	if agreed, err := d.Agreed(question); err != nil || !agreed {
 		return err
 	}
-	if err := setBackupFolder(path, conf); err != nil {
+	if err := setBackupFolder(path, conf); errors.Is(err, config.ErrOverridden) {
+		return fmt.Errorf("the backup is written, but not scheduled: %w", err)
+	} else if err != nil {
 		return fmt.Errorf("the backup is written, but %s was not changed: %w; add these lines, then `sudo systemctl reload relevo`:\n%s", path, err, config.BackupSection(conf))
 	}
 	if path == config.DefaultPath {
@@ -56,6 +60,18 @@ func OfferNightly(ctx context.Context, d setup.Dialogue, path string, conf, pres
 	d.Say("This host writes one, "+how+", every %s, at %02d:%02d, and keeps the last of %d days, %d weeks and %d months: see `backup:` in %s.",
 		config.Short(conf.Every), int(conf.At.Hours()), int(conf.At.Minutes())%60, conf.Keep.Days, conf.Keep.Weeks, conf.Keep.Months, path)
 	return nil
+}
+
+// CheckNotOverridden returns an error if a drop-in would keep the schedule conf from having its effect.
+func CheckNotOverridden(path string, conf config.Backup) error {
+	text, err := os.ReadFile(path)
+	if err == nil {
+		_, err = config.SetBackup(text, path, conf)
+	}
+	if errors.Is(err, config.ErrOverridden) {
+		return err
+	}
+	return nil // Another obstacle must not prevent the backup. OfferNightly reports it.
 }
 
 func setBackupFolder(path string, conf config.Backup) error {

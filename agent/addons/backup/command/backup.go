@@ -83,6 +83,11 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 			a.SayUnchanged()
 			return cli.Result{}, nil
 		}
+		if nightly && !same { // Each repetition would leave a backup that is never pruned.
+			if err := bootstrap.CheckNotOverridden(path, *conf); err != nil {
+				return cli.Result{}, fmt.Errorf("no backup was written: %w", err)
+			}
+		}
 		if w.Agent, err = a.Client(); err != nil {
 			return cli.Result{}, err
 		}
