@@ -25,7 +25,7 @@ import (
 )
 
 // CheckHost returns an error if this host's agent could not start with cfg, which must be valid in itself. The agent
-// runs the same checks when it starts, except that it waits for an unwritable disk. CheckHost needs root. The error
+// runs most of these checks when it starts, and waits for an unwritable disk. CheckHost needs root. The error
 // is [fs.ErrNotExist] if cfg fits the machine, and this host is in no cluster.
 func CheckHost(ctx context.Context, cfg *config.Config) error {
 	id, err := peer.Load(cfg.Peer.PKIDir)
