@@ -150,7 +150,7 @@ func TestGuest(t *testing.T) {
 
 // guestCallsTold lists every call, and whether a guest may make it. Add a new call here.
 var guestCallsTold = map[string]bool{
-	reach.Path: false, mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, mastership.PathPledge: false, readiness.PathFacts: false, mastership.PathNote: false, ops.PathRequest: false, mastership.PathProbe: false, mastership.PathAddress: false, cluster.PathCheck: false,
+	reach.Path: false, mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, mastership.PathPledge: false, readiness.PathFacts: false, mastership.PathNote: false, ops.PathRequest: false, mastership.PathProbe: false, mastership.PathAddress: false, mastership.PathAddressYielded: false, cluster.PathCheck: false,
 	ops.PathRevokeCredential: false, ops.PathIssueCredential: false, ops.PathListCredentials: false, drain.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
 	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, ops.PathWebCertificate: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathWatermark: false, rolling.Path: false,
 

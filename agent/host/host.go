@@ -1,7 +1,7 @@
 // Package host represents this machine as a candidate: the units of its control plane, its datastore and identity, the
 // virtual IP, the local API, and the fences that stop them. Every member, candidate or not, also uses it to find its own
 // address and the IDs that distinguish one machine from another. The package knows the machine and the configuration.
-// From the cluster it gets only the newest term and the master's datastore.
+// From the cluster it gets only the newest term, the master's datastore and the addresses of the other candidates.
 //
 // It can start and stop units, move the datastore and claim the virtual IP, but never decides to do so. The components
 // that import it read its observations, and call it to act.
@@ -220,6 +220,7 @@ func New(cfg Config) (*Host, error) {
 			AgentInterfaceConfigured: cfg.Config.Interface != "",
 			SocketService:            vip.SocketPath,
 			HoldsLease:               holdsLease,
+			Candidates:               otherCandidates{cfg.Cluster},
 			Log:                      cfg.Log,
 		})
 		if err != nil {

@@ -70,6 +70,7 @@ type Address interface {
 	// Defend checks whether another device also answers for the address. If so, it corrects the neighbours' ARP tables,
 	// and returns that device's hardware address.
 	Defend(ctx context.Context) (net.HardwareAddr, error)
+	CorrectNeighbours()                                  // tells those that ignore announcements, in the background, if this host has the address
 	Run(ctx context.Context) error                       // keeps a packet socket ready until ctx ends, to probe and to announce
 	SocketError() error                                  // why there is no packet socket; nil = there is one
 	HardwareAddr() (net.HardwareAddr, error)             // the hardware address of this host's interface for the address

@@ -61,6 +61,33 @@ func TestBorrowAndReturn(t *testing.T) {
 	})
 }
 
+// TestCorrectionsFollowAddress: whoever has the address last corrects the neighbours that ignore announcements.
+func TestCorrectionsFollowAddress(t *testing.T) {
+	for name, endBorrowing := range map[string]func(w *testcluster.World){
+		"the master returns": func(w *testcluster.World) { w.Isolate(w.Host("n1"), false) },
+		"the borrower is lost": func(w *testcluster.World) {
+			w.Host("n2").Unplug()
+			w.Isolate(w.Host("n1"), false)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+				n1, n2 := w.Host("n1"), w.Host("n2")
+				time.Sleep(time.Minute)
+				before := n1.KernelAddress().Corrections
+				if time.Sleep(time.Minute); n1.KernelAddress().Corrections != before {
+					t.Error("the master corrects its neighbours at rest")
+				}
+				w.Isolate(n1, true)
+				w.Until(3*time.Second, "the borrower corrects them", func() bool { return n2.KernelAddress().Corrections > 0 })
+				before = n1.KernelAddress().Corrections
+				endBorrowing(w)
+				w.Until(time.Minute, "the master corrects them", func() bool { return n1.KernelAddress().Corrections > before })
+			})
+		})
+	}
+}
+
 // TestBorrowUntilPromoted: the address answers without a gap while its borrower becomes the master.
 func TestBorrowUntilPromoted(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {

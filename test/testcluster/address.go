@@ -19,6 +19,7 @@ type kernelAddress struct {
 	taken         bool
 	Spared        bool // by the kernel fence
 	Announcements int
+	Corrections   int  // of the neighbours that ignore announcements
 	HearsARP      bool // it is cut off by a firewall, and not by its cable
 	Probes        int
 	GuardedUntil  lease.Time // see [gate.AddressGuard]
@@ -95,6 +96,12 @@ func (d testAddress) Announce(context.Context) error {
 	d.Set(func() { d.Address.Announcements++ })
 	d.tellNeighbours(d.Name)
 	return nil
+}
+
+func (d testAddress) CorrectNeighbours() {
+	if d.AnswersAtAddress() {
+		d.Set(func() { d.Address.Corrections++ })
+	}
 }
 
 func (d testAddress) tellNeighbours(owner string) {

@@ -46,8 +46,12 @@ func (c *controller) addressClaim(now lease.Time) addressClaim {
 // serveWithoutLease applies the rule of addressrule.go until ctx ends. It sleeps while this host has the lease, or
 // receives the master's heartbeats.
 func (s *Supervisor) serveWithoutLease(ctx context.Context) error {
+	yielded := make(chan struct{}, 1)
+	var reporting sync.WaitGroup
+	defer reporting.Wait()
+	reporting.Go(func() { s.reportYields(ctx, yielded) })
 	for inherits := true; ctx.Err() == nil; inherits = false {
-		v := vigil{supervisor: s, lifetime: retainedLifetime(s.cluster.Config.LeaseTTL)}
+		v := vigil{supervisor: s, lifetime: retainedLifetime(s.cluster.Config.LeaseTTL), yielded: yielded}
 		if v.refreshClaim(ctx) && inherits {
 			v.dropInherited(ctx)
 		}
@@ -67,13 +71,15 @@ func (s *Supervisor) serveWithoutLease(ctx context.Context) error {
 // Meanwhile it probes for the address, and retains or borrows it if no other host answers.
 type vigil struct {
 	supervisor *Supervisor
-	lifetime   time.Duration // that the kernel gives the address after each renewal
+	lifetime   time.Duration   // that the kernel gives the address after each renewal
+	yielded    chan<- struct{} // wakes reportYields
 
 	addressState
 	fenceCoversAPI bool       // the kernel fence applies to the whole API
 	freeAt         lease.Time // when the last probe began, or begin found the address safely here
 	touched        bool       // the address was retained, so a master has to reinstate it
 	renewAt        lease.Time
+	wasBorrowed    bool   // a standby has had the address since this host last had it
 	lastErr        string // the error that was logged last
 
 	// These matter only to a standby. The guard is a [gate.AddressGuard], which keeps it from passing for the master.
@@ -184,6 +190,9 @@ func (v *vigil) actAndProbe(ctx context.Context) {
 	if v.testimony == answered && seen == sawNobody && !v.claim.lastMaster {
 		seen = sawOwner
 	}
+	if !v.has && (seen == sawFirstBorrower || seen == sawLaterBorrower) {
+		v.wasBorrowed = true
+	}
 	v.addressState = v.after(seen, interval, rand.Float64())
 	if v.testimony != awaited {
 		v.testimonies = nil
@@ -258,8 +267,15 @@ func (v *vigil) renew(now lease.Time) error {
 
 // retain renews the address on the last master. If the lease is ending, it also exempts the address from the kernel fence.
 func (v *vigil) retain(ctx context.Context, now lease.Time) error {
-	if err := v.renew(now); err != nil || !v.claim.leaseEnding {
+	if err := v.renew(now); err != nil {
 		return err
+	}
+	if v.wasBorrowed { // a borrower that has vanished cannot report it
+		v.wasBorrowed = false
+		v.supervisor.host.Address.CorrectNeighbours()
+	}
+	if !v.claim.leaseEnding {
+		return nil
 	}
 	c := v.supervisor.controller
 	return c.runInLoop(ctx, func() {
@@ -296,6 +312,9 @@ func (v *vigil) borrow(ctx context.Context, now lease.Time) error {
 	}
 	if v.announcements == 0 {
 		return nil
+	}
+	if taking {
+		defer s.host.Address.CorrectNeighbours() // the announcement gets the socket first
 	}
 	v.announcements--
 	return s.host.Address.AnnounceBorrowed(ctx)
@@ -345,6 +364,7 @@ func (v *vigil) yield(ctx context.Context, other net.HardwareAddr) bool {
 			v.guardUntil = 0 // never lift the guard: it must outlast the address, and expires by itself
 			return false
 		}
+		wait.Wake(v.yielded)
 		if other != nil {
 			s.log.Info("another host has the virtual IP", "by", other.String())
 		}

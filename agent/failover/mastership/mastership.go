@@ -217,6 +217,7 @@ func (s *Supervisor) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathConfirmers, s.handleConfirmers)
 	rpc.Handle(mux, PathProbe, s.handleProbe)
 	rpc.Handle(mux, PathAddress, s.handleAddressQuestion)
+	rpc.Handle(mux, PathAddressYielded, s.handleAddressYielded)
 	if s.host != nil {
 		mux.Serve(PathReplica, s.restrictToServers(s.host.Source))
 	}

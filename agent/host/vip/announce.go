@@ -43,12 +43,10 @@ func (a *Address) announce(ctx context.Context, link netlink.Link, times int) er
 var reminderDelays = []time.Duration{0, time.Second, 3 * time.Second, 7 * time.Second, 15 * time.Second, 30 * time.Second, time.Minute}
 
 // restartReminders tells runReminders that the virtual IP has just moved, so that it starts its series of repeated ARP
-// announcements again.
+// announcements again. The neighbours that ignore those are corrected meanwhile.
 func (a *Address) restartReminders() {
-	select {
-	case a.moved <- struct{}{}:
-	default: // a restart is pending already
-	}
+	wait.Wake(a.moved)
+	a.CorrectNeighbours()
 }
 
 // runReminders repeats the ARP announcement of the virtual IP at each of delays after every move, for neighbours that

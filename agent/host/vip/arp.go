@@ -92,21 +92,22 @@ func (f frame) showsOwner(ip netip.Addr) bool {
 // probeFrame returns a request that asks which host has ip, without claiming it: the sender's IP address is zero, so
 // that no ARP table changes (RFC 5227, 1.1).
 func probeFrame(hw net.HardwareAddr, ip netip.Addr) frame {
+	return requestFrame(hw, netip.IPv4Unspecified(), ip)
+}
+
+// requestFrame returns a broadcast in which sender, at hw, asks which host has target.
+func requestFrame(hw net.HardwareAddr, sender, target netip.Addr) frame {
 	return frame{
 		dst: broadcast, src: hw, op: opRequest,
-		senderHW: hw, senderIP: netip.IPv4Unspecified(),
-		targetHW: make(net.HardwareAddr, 6), targetIP: ip,
+		senderHW: hw, senderIP: sender,
+		targetHW: make(net.HardwareAddr, 6), targetIP: target,
 	}
 }
 
 // announcementFrame returns a gratuitous ARP frame that says that ip is at hw (RFC 5227, 2.3). reply selects the form
 // of an ARP reply instead of a request, because some stacks learn from only one of the two.
 func announcementFrame(hw net.HardwareAddr, ip netip.Addr, reply bool) frame {
-	f := frame{
-		dst: broadcast, src: hw, op: opRequest,
-		senderHW: hw, senderIP: ip,
-		targetHW: make(net.HardwareAddr, 6), targetIP: ip,
-	}
+	f := requestFrame(hw, ip, ip)
 	if reply {
 		f.op = opReply
 		f.targetHW = hw

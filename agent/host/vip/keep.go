@@ -110,7 +110,7 @@ func (a *Address) repair() (found fault, from, to string, err error) {
 	}
 	found, from, to = snap.diagnose(a, link)
 	a.rememberLink(snap, link)
-	return found, from, to, a.applyChanges(changes, permanent)
+	return found, from, to, a.place(snap, changes, permanent)
 }
 
 // rememberLink records that link is the interface for the virtual IP. If link has no other address, it also records

@@ -103,6 +103,7 @@ func narrow(t *testing.T, path string) (a *Address, log lines, stop func()) {
 		t.Fatal(err)
 	}
 	a.sockets.open = mayNot
+	a.cameOrLeft, a.correctionDue = nil, nil // the goroutines that Run starts are in the machine's own network
 	ctx, cancel := context.WithCancel(t.Context())
 	done := inNet(t, func() {
 		if err := a.Run(ctx); err != nil {

@@ -11,6 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // The order of the addresses on an interface.
@@ -148,6 +150,19 @@ func (snap snapshot) linkWith(virtualIP netip.Addr) netlink.Link {
 
 // permanent is the lifetime of an address that the kernel never removes.
 const permanent uint32 = math.MaxUint32
+
+// place applies changes that were planned from snap. If they bring the address to this host, it has the stale flows
+// deleted. The caller holds mu.
+func (a *Address) place(snap snapshot, changes []addrChange, lifetime uint32) error {
+	if err := a.applyChanges(changes, lifetime); err != nil {
+		return err
+	}
+	a.placed = true
+	if len(changes) > 0 && snap.linkWith(a.IP()) == nil {
+		wait.Wake(a.cameOrLeft)
+	}
+	return nil
+}
 
 // applyChanges applies changes in order, and stops at the first error. An address that it adds lasts for lifetime
 // seconds.

@@ -59,7 +59,7 @@ func (a *Address) Retain(lifetime time.Duration) error {
 	if len(changes) == 0 {
 		changes = []addrChange{addTo(index)} // the address is in place, so this only renews its lifetime
 	}
-	return a.applyChanges(changes, uint32(max(1, lifetime/time.Second)))
+	return a.place(snap, changes, uint32(max(1, lifetime/time.Second)))
 }
 
 func (a *Address) notConnected(link netlink.Link) error {
@@ -74,8 +74,11 @@ func (a *Address) Reinstate(ctx context.Context) bool {
 	if !a.claimed || !a.holdsLease() {
 		return false
 	}
-	_, err := a.assignLocked(ctx)
-	return err == nil
+	if _, err := a.assignLocked(ctx); err != nil {
+		return false
+	}
+	a.CorrectNeighbours() // a standby may have borrowed the address meanwhile
+	return true
 }
 
 // Listen sends one ARP probe for the address, and returns when another host answers or announces the address, or after

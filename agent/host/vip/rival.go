@@ -61,7 +61,8 @@ func (a *Address) recordRival(owner net.HardwareAddr) {
 }
 
 // Probe sends ARP probes on link, and returns the hardware address of another host that answers for the address, or
-// nil. It does not find a standby that has borrowed the address, because that answers no probes.
+// nil. It does not find a standby that has borrowed the address, because that answers no probes, nor a lost candidate
+// for which only a proxy answers.
 func (a *Address) Probe(ctx context.Context, link netlink.Link) (net.HardwareAddr, error) {
 	const borrowed = false
 	heard, err := a.probe(ctx, link, probeCount, probeWait, borrowed)
@@ -72,6 +73,8 @@ func (a *Address) Probe(ctx context.Context, link netlink.Link) (net.HardwareAdd
 type Heard struct {
 	Owner    net.HardwareAddr // a host that answered the probe, or announced the address
 	Borrower net.HardwareAddr // a host that answers only clients, and revealed itself by a marked probe of its own
+
+	proxied net.HardwareAddr // a silent candidate for which a proxy answered
 }
 
 // probe sends up to times ARP probes on link, and after each waits up to limit for an owner of the address. It ignores
@@ -89,19 +92,30 @@ func (a *Address) probe(ctx context.Context, link netlink.Link, times int, limit
 	}
 	request := probeFrame(socket.hw, a.IP())
 	request.unleased = borrowed
+	showsOwner := func(f frame) bool {
+		if isOwnHardware[f.senderHW.String()] {
+			return false
+		}
+		if f.unleased && f.targetIP == a.IP() {
+			heard.Borrower = slices.Clone(f.senderHW)
+		}
+		return f.showsOwner(a.IP())
+	}
 	for range times {
+		deadline := time.Now().Add(limit)
 		if err := socket.send(request); err != nil {
 			return heard, fmt.Errorf("ask which host has the virtual IP %v: %w", a.IP(), err)
 		}
+		isReply := false // a proxy sends only replies
 		heard.Owner, err = socket.listen(ctx, limit, func(f frame) bool {
-			if isOwnHardware[f.senderHW.String()] {
-				return false
-			}
-			if f.unleased && f.targetIP == a.IP() {
-				heard.Borrower = slices.Clone(f.senderHW)
-			}
-			return f.showsOwner(a.IP())
+			isReply = f.op == opReply
+			return showsOwner(f)
 		})
+		if card := heard.Owner; card != nil && isReply {
+			if heard.Owner, err = a.checkAnswer(ctx, socket, card, deadline, showsOwner); heard.Owner == nil {
+				heard.proxied = card
+			}
+		}
 		if heard.Owner != nil || err != nil {
 			break
 		}

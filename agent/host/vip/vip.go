@@ -6,7 +6,8 @@
 // host may have the address; package takeover carries that out with
 // Claim and Release. Until the next master claims it, a candidate has it without the lease (retain.go).
 // [Address.Run] keeps the address in place, whatever becomes of the interfaces and of the host's other
-// addresses.
+// addresses. After a move it also corrects the neighbours that ignore announcements (neighbours.go), and this host's
+// connection tracking (flows.go).
 //
 // The package needs CAP_NET_ADMIN. ARP also needs packet sockets, which a helper hands over
 // (packet.go).
@@ -61,6 +62,9 @@ type Config struct {
 	// HoldsLease reports whether this host may have the address at this moment; nil = it always
 	// may.
 	HoldsLease func() bool
+	// Candidates lets a probe see through an access point that answers for a lost candidate (proxy.go); nil = every
+	// answer counts.
+	Candidates Candidates
 	Log        *slog.Logger
 }
 
@@ -73,8 +77,13 @@ type Address struct {
 	rival       atomic.Pointer[net.HardwareAddr] // another device that answers for it; nil = none is known
 	troubles    atomic.Pointer[[]Trouble]        // the result of the last updateTroubles
 
+	cameOrLeft     chan struct{}              // wakes runFlowCleanup
+	correctionDue  chan struct{}              // wakes runCorrections
+	lastSignOfLife atomic.Pointer[signOfLife] // see checkAnswer
+
 	mu            sync.Mutex
 	claimed       bool      // Claim has succeeded, and Release was not called since
+	placed        bool      // this process has added the address, and has not noticed since that it is gone
 	lastLink      linkID    // the interface that was last chosen for the address
 	parked        bool      // the address is parked until that interface has another address
 	linkDown      bool      // that interface was disconnected at the last repair
@@ -99,7 +108,13 @@ func New(cfg Config) (*Address, error) {
 	if !cfg.Prefix.Addr().Is4() {
 		return nil, fmt.Errorf("virtual IP %v: only IPv4 is supported", cfg.Prefix)
 	}
-	return &Address{cfg: cfg, sockets: newSocketPool(cfg.SocketService, cfg.Log), moved: make(chan struct{}, 1)}, nil
+	return &Address{
+		cfg:           cfg,
+		sockets:       newSocketPool(cfg.SocketService, cfg.Log),
+		moved:         make(chan struct{}, 1),
+		cameOrLeft:    make(chan struct{}, 1),
+		correctionDue: make(chan struct{}, 1),
+	}, nil
 }
 
 // Run does the background work until ctx ends. It requests packet sockets before they are needed (packet.go), keeps a
@@ -109,6 +124,8 @@ func (a *Address) Run(ctx context.Context) error {
 	defer wg.Wait()
 	wg.Go(func() { watch(ctx, keepPace, a.cfg.Log, a.keepInPlace) })
 	wg.Go(func() { a.runReminders(ctx, reminderDelays) })
+	wg.Go(func() { a.runCorrections(ctx, correctionPauses) })
+	wg.Go(func() { a.runFlowCleanup(ctx) })
 	return a.sockets.run(ctx, func(ctx context.Context) {
 		if !a.unannounced.Load() {
 			return
@@ -116,6 +133,7 @@ func (a *Address) Run(ctx context.Context) error {
 		if err := a.Announce(ctx); err != nil && ctx.Err() == nil {
 			a.cfg.Log.Warn("virtual IP not announced", "ip", a.IP().String(), "err", err)
 		}
+		a.CorrectNeighbours()
 	})
 }
 
@@ -216,7 +234,7 @@ func (a *Address) assignLocked(ctx context.Context) (netlink.Link, error) {
 	if i := slices.IndexFunc(snap.addrs, a.isRetained); i >= 0 && len(changes) == 0 {
 		changes = []addrChange{addTo(snap.addrs[i].LinkIndex)} // Retain has added it with a limited lifetime, so make it permanent
 	}
-	if err := a.applyChanges(changes, permanent); err != nil {
+	if err := a.place(snap, changes, permanent); err != nil {
 		return nil, err
 	}
 	a.claimed = true
@@ -262,20 +280,26 @@ func (a *Address) HardwareAddr() (net.HardwareAddr, error) {
 }
 
 // Owner probes for the address, and returns the hardware address of another host that answers for it, or nil. If nobody
-// answers on a connected interface, it records that, so that a Claim soon afterwards need not probe again.
+// answers on a connected interface, it records that, so that a Claim soon afterwards need not probe again. A
+// proxy's answer for a silent candidate does not delay that Claim, but Owner returns it: its callers look for any reason
+// to doubt.
 func (a *Address) Owner(ctx context.Context) (net.HardwareAddr, error) {
 	link, err := a.currentLink()
 	if err != nil {
 		return nil, err
 	}
-	owner, err := a.Probe(ctx, link)
+	const borrowed = false
+	heard, err := a.probe(ctx, link, probeCount, probeWait, borrowed)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.foundFreeAt = time.Time{}
-	if owner == nil && err == nil && lan.Connected(link) {
+	if heard.Owner != nil || err != nil {
+		return heard.Owner, err
+	}
+	if lan.Connected(link) {
 		a.foundFreeAt = time.Now()
 	}
-	return owner, err
+	return heard.proxied, nil
 }
 
 // wasRecentlyFree reports whether Owner has found the address free within freeProbeValidity.
@@ -337,8 +361,13 @@ func (a *Address) remove(retained bool) (removed bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("remove the virtual IP %v: %w", a.IP(), err)
 	}
+	stays := false
 	for _, addr := range addrs {
-		if !addr.IP.Equal(a.IP().AsSlice()) || a.isRetained(addr) != retained {
+		if !addr.IP.Equal(a.IP().AsSlice()) {
+			continue
+		}
+		if a.isRetained(addr) != retained {
+			stays = true
 			continue
 		}
 		bits, _ := addr.Mask.Size()
@@ -347,6 +376,10 @@ func (a *Address) remove(retained bool) (removed bool, err error) {
 		}
 		removed = true
 		a.cfg.Log.Info("virtual IP removed", "ip", a.IP().String())
+	}
+	if !stays && (removed || a.placed) { // the fence or the kernel may have been first
+		a.placed = false
+		wait.Wake(a.cameOrLeft)
 	}
 	return removed, nil
 }

@@ -43,33 +43,35 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// hosts creates two network namespaces with a cable between them. Each function runs something
-// in one of them.
-func hosts(t *testing.T) [2]func(func()) {
+// namespace creates a network namespace that ends with the test. The result runs something in it.
+func namespace(t *testing.T) func(func()) {
 	if os.Geteuid() != 0 {
 		t.Skip("SKIPPED: network namespaces need root")
 	}
-	var run [2]func(func())
-	for i := range run {
-		work := make(chan func())
-		ready := make(chan error)
-		go func() {
-			runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
-			ready <- unix.Unshare(unix.CLONE_NEWNET)
-			for f := range work {
-				f()
-			}
-		}()
-		if err := <-ready; err != nil {
-			t.Skipf("SKIPPED: no network namespaces here: %v", err)
+	work := make(chan func())
+	ready := make(chan error)
+	go func() {
+		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		ready <- unix.Unshare(unix.CLONE_NEWNET)
+		for f := range work {
+			f()
 		}
-		t.Cleanup(func() { close(work) })
-		run[i] = func(f func()) {
-			done := make(chan struct{})
-			work <- func() { defer close(done); f() }
-			<-done
-		}
+	}()
+	if err := <-ready; err != nil {
+		t.Skipf("SKIPPED: no network namespaces here: %v", err)
 	}
+	t.Cleanup(func() { close(work) })
+	return func(f func()) {
+		done := make(chan struct{})
+		work <- func() { defer close(done); f() }
+		<-done
+	}
+}
+
+// hosts creates two network namespaces with a cable between them. Each function runs something
+// in one of them.
+func hosts(t *testing.T) [2]func(func()) {
+	run := [2]func(func()){namespace(t), namespace(t)}
 	var ns int
 	must := func(err error) {
 		if err != nil {
