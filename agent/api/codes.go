@@ -26,6 +26,9 @@ const (
 // CaseFirewall marks a problem with hosts that are on, and whose ports are blocked.
 const CaseFirewall Case = "firewall"
 
+// CaseRefusing marks a problem with a lost member whose address refuses connections: it has a new card, or a stopped agent.
+const CaseRefusing Case = "refusing"
+
 // CaseAccepting is a [CodeBoardSilent] with a host that is on, and accepts connections.
 const CaseAccepting Case = "accepting"
 

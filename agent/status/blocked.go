@@ -177,6 +177,7 @@ func (k knocks) advise(problems problemList) {
 	if !blocked {
 		on = k.membersThatAre(refusing)
 	}
+	replaceable := problems.replaceableHosts()
 	for i := range problems {
 		p := &problems[i]
 		advice := f.What + ": " + f.Do
@@ -189,9 +190,6 @@ func (k knocks) advise(problems problemList) {
 			if !blocked { // the others still form a cluster, so a firewall is unlikely
 				advice = areOn(on) + ", but relevo does not run: `sudo systemctl start relevo` there, unless it is shutting down or booting"
 			}
-			if !blocked && p.Code == api.CodeBoardLost && p.Case == "" {
-				advice += ". If it has a new card: unplug it, type `sudo relevo token create --replace " + p.Values.Node + " --off`, plug it in, and join it"
-			}
 		default:
 			continue
 		}
@@ -201,7 +199,12 @@ func (k knocks) advise(problems problemList) {
 			continue
 		}
 		if !blocked {
-			p.Do = advice + ". Otherwise " + p.Do // another device may have got the address
+			lost := slices.IndexFunc(named, func(node string) bool { return slices.Contains(on, node) && slices.Contains(replaceable, node) })
+			if lost >= 0 {
+				adviseNewCard(p, named[lost])
+			} else {
+				p.Do = advice + ". With a new card, or another device at its address, a host counts as off: " + p.Do
+			}
 			continue
 		}
 		p.Case = api.CaseFirewall
@@ -210,6 +213,27 @@ func (k knocks) advise(problems problemList) {
 			p.Do += ". Check the power and the network of " + strings.Join(rest, " and ")
 		}
 	}
+}
+
+// replaceableHosts returns the lost members that a new host may replace now: there is a quorum, and their data is not needed.
+func (l problemList) replaceableHosts() (nodes []string) {
+	for _, p := range l {
+		if p.Code == api.CodeBoardLost && p.Case == "" {
+			nodes = append(nodes, p.Values.Node)
+		}
+	}
+	return nodes
+}
+
+// adviseNewCard tells the causes apart for which the address of a lost member refuses connections. Only its owner
+// knows which one applies.
+func adviseNewCard(p *api.Problem, node string) {
+	if p.Case == "" && p.Values.Node == node {
+		p.Case = api.CaseRefusing
+	}
+	p.Do = fmt.Sprintf("%[1]s is on, but relevo does not run. If it has a new card: unplug it, type `sudo relevo token create --replace %[1]s --off`, "+
+		"plug it in, and join it. With its old card: `sudo systemctl start relevo` there, unless it is shutting down or booting. "+
+		"If another device has its address: %[2]s", node, p.Do)
 }
 
 // adviseAccepting leads to the cause where hosts take connections, and do not answer.

@@ -58,14 +58,17 @@ func TestAdviceWithStoppedAgent(t *testing.T) {
 // TestAdviceWithNewCard: a new card at the old address refuses connections too, and starting relevo there does nothing.
 func TestAdviceWithNewCard(t *testing.T) {
 	problems := problemList{
+		{Code: api.CodeNoFailoverSwitchOn, Values: about{Node: "n1"}},
 		{Code: api.CodeBoardLost, Values: about{Node: "n1"}},
-		{Code: api.CodeBoardLost, Values: about{Node: "n1"}, Case: api.CaseNoQuorum},
-		{Code: api.CodeBoardLost, Values: about{Node: "n1"}, Case: api.CaseNeeded},
 		{Code: api.CodeBoardLost, Values: about{Node: "n2"}},
+		{Code: api.CodeBoardLost, Values: about{Node: "n3"}, Case: api.CaseNoQuorum},
+		{Code: api.CodeBoardLost, Values: about{Node: "n4"}, Case: api.CaseNeeded},
+		{Code: api.CodeNoFailoverSwitchOn, Values: about{Node: "n4"}},
 	}
-	knocks{silence: map[string]silence{"n1": refusing}}.advise(problems)
+	knocks{silence: map[string]silence{"n1": refusing, "n3": refusing, "n4": refusing}}.advise(problems)
 	for i, p := range problems {
-		if told := strings.Contains(p.Do, "new card: unplug it, type `sudo relevo token create --replace n1 --off`"); told != (i == 0) {
+		told := strings.Contains(p.Do, "new card: unplug it, type `sudo relevo token create --replace "+p.Values.Node+" --off`")
+		if told != (i < 2) || told != (p.Case == api.CaseRefusing) {
 			t.Errorf("%+v", p)
 		}
 	}

@@ -35,16 +35,18 @@ func (in observations) quorumFinding(s api.Status) api.Finding {
 	online := fmt.Sprintf("%d of %s online", q.Online, lease.CountVoters(q.Voters))
 	switch {
 	case !q.HaveQuorum:
-		return in.findingWithFirewallAdvice("quorum", in.quorumProblem(s))
+		return in.findingWithFirewallAdvice(s, "quorum", in.quorumProblem(s))
 	case q.Online < q.Voters:
-		return in.findingWithFirewallAdvice("quorum", in.votersAwayProblem())
+		return in.findingWithFirewallAdvice(s, "quorum", in.votersAwayProblem())
 	}
 	return api.Finding{Check: "quorum", Result: api.FindingOK, What: online + ", the arbiter is " + q.Leader}
 }
 
 // findingWithFirewallAdvice makes a finding of a problem that a firewall may cause.
-func (in observations) findingWithFirewallAdvice(check string, p api.Problem) api.Finding {
+func (in observations) findingWithFirewallAdvice(s api.Status, check string, p api.Problem) api.Finding {
 	problems := problemList{p}
+	in.absenceProblems(&problems, s) // They tell which hosts can be replaced.
+	in.adviseWithoutMaster(problems[1:], s)
 	in.knocks.advise(problems)
 	return asFinding(check, problems[0])
 }
@@ -56,13 +58,13 @@ func (in observations) failoverFinding(s api.Status) api.Finding {
 	case s.ServicesOnly:
 		return api.Finding{Check: "failover", Result: api.FindingOK, What: "none is needed: the cluster " + s.Headline()}
 	case p != nil:
-		return in.findingWithFirewallAdvice("failover", *p)
+		return in.findingWithFirewallAdvice(s, "failover", *p)
 	case in.manualAccepted(s.Quorum):
 		return in.manualFinding(s)
 	case !s.Failover.Possible && s.Quorum.Voters < 3:
 		return asFinding("failover", in.fewVotersProblem(s.Quorum))
 	case !s.Failover.Possible:
-		return in.findingWithFirewallAdvice("failover", in.failoverProblem(s, func(node string) bool { return node == s.Node }))
+		return in.findingWithFirewallAdvice(s, "failover", in.failoverProblem(s, func(node string) bool { return node == s.Node }))
 	}
 	return api.Finding{Check: "failover", Result: api.FindingOK, What: s.Master.Node + " is the master; if it were lost now, " + s.Failover.To + " would take over"}
 }

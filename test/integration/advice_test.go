@@ -26,10 +26,7 @@ var advisedCommand = regexp.MustCompile("`(?:sudo )?relevo ([^`]+)`( on [nvm][0-
 func advised(message string) (commands []string) {
 	for _, m := range advisedCommand.FindAllStringSubmatch(message, -1) {
 		verb, _, _ := strings.Cut(m[1], " ")
-		if strings.HasSuffix(m[1], "--off") { // That is for a new card at the old address, which no host here gets.
-			continue
-		}
-		if !slices.Contains([]string{"status", "history", "explain", "members", "health", "doctor", "diff-lost", "join"}, verb) {
+		if !slices.Contains([]string{"status", "history", "explain", "members", "health", "doctor", "diff-lost", "config", "join"}, verb) {
 			commands = append(commands, m[1]+m[2])
 		}
 	}
@@ -64,8 +61,16 @@ func (o *operator) addHost(flags []string) error {
 	w, n := o.w, len(o.w.Hosts)+1
 	name, ip := fmt.Sprint("n", n), fmt.Sprint("10.0.0.", n)
 	var spec api.TokenSpec
-	if len(flags) == 2 && flags[0] == "--replace" {
+	if len(flags) >= 2 && flags[0] == "--replace" {
 		spec = api.TokenSpec{Node: flags[1], Replace: true}
+	}
+	if slices.Contains(flags, "--off") { // An add-on passes that request to the master.
+		if w.Master() == "" {
+			return errors.New("--off needs a master")
+		}
+		if _, err := w.Host(w.Master()).Agent.Mastership.MarkLost(w.T.Context(), api.Order{To: spec.Node}, api.Done{}); err != nil {
+			return err
+		}
 	}
 	if _, err := o.at.Order(api.Order{Verb: api.VerbTokenCreate, Token: &spec}); err != nil {
 		return err
@@ -208,6 +213,25 @@ func TestAdvice(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestAdviceForNewCard: a host without an agent refuses connections, as a new card does. The first problem has to
+// lead to its replacement.
+func TestAdviceForNewCard(t *testing.T) {
+	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		w.Enrolled(3)
+		w.Keyed(3)
+		w.Host("n1").Shutdown()
+		time.Sleep(time.Minute)
+		o := &operator{w, w.Host("n2")}
+		first := o.at.MustStatus().Problems[0]
+		before, _, _ := strings.Cut(first.Do, "systemctl start")
+		if !strings.Contains(before, "new card") || !slices.Equal(advised(before), []string{"token create --replace n1 --off"}) {
+			t.Fatalf("the first problem is %+v", first)
+		}
+		o.follow(advised(before), false)
+		o.repair(false)
+	})
 }
 
 // TestForcedFailoverTellsLoss: neither the response nor the history hides that writes are lost.
