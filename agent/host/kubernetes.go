@@ -25,7 +25,7 @@ type Kubernetes interface {
 	LostHosts(ctx context.Context) ([]string, error)
 	// MarkOutOfService marks the Node of a host as out of service, so that Kubernetes frees its pods and volumes. If no
 	// Node has the host's name, the Node with the address addr is taken. It refuses while the host answers.
-	// already means that the Node had the mark.
+	// already means that the Node had the mark. The error is [ErrNoNodes] in a cluster without any.
 	MarkOutOfService(ctx context.Context, host, addr, why string) (already bool, err error)
 	// LostHostAnswers reports whether a host whose Node is marked as lost answers at that Node's address.
 	LostHostAnswers(ctx context.Context, host string) bool
@@ -33,8 +33,16 @@ type Kubernetes interface {
 	UnmarkLost(ctx context.Context, host string) error
 }
 
+// ErrNoNodes means that no kubelet has registered, as where own units run only an API server.
+var ErrNoNodes = errors.New("Kubernetes has no Nodes")
+
+// kubeletPort is the default port of a kubelet.
+const kubeletPort = "10250"
+
 // kubeCluster is the real [Kubernetes].
 type kubeCluster struct {
+	kubeletPort string
+
 	api   *kubeAPI
 	units []string            // those whose Leases may be cleared; see controllerUnits
 	kind  controlplane.Traits // decides which labels the Node of a master has
@@ -216,10 +224,12 @@ func (k *kubeCluster) MarkOutOfService(ctx context.Context, host, addr, why stri
 	switch {
 	case err != nil:
 		return false, err
+	case len(nodes) == 0:
+		return false, ErrNoNodes
 	case i < 0:
 		return false, fmt.Errorf("Kubernetes has no Node of %[1]s: `kubectl get nodes` lists them. If it was deleted while a volume still waits for it, "+
 			"type `echo '{\"apiVersion\":\"v1\",\"kind\":\"Node\",\"metadata\":{\"name\":%[2]q}}' | kubectl create -f -` and try again", host, names[host])
-	case kubeletAnswers(ctx, nodes[i].Address):
+	case k.kubeletAnswers(ctx, nodes[i].Address):
 		// A new card cannot be told from an old one whose kubelet has stopped, and whose containers still run.
 		return false, fmt.Errorf("%s is on, since it answers at %s: if only its agent has stopped, type `sudo systemctl restart relevo` there; "+
 			"otherwise switch it off first, or two could write the same data. "+
@@ -230,9 +240,8 @@ func (k *kubeCluster) MarkOutOfService(ctx context.Context, host, addr, why stri
 
 // kubeletAnswers reports whether the host at addr is on, by connecting to the kubelet's port. A refused connection
 // counts as an answer.
-func kubeletAnswers(ctx context.Context, addr string) bool {
-	const kubeletPort = "10250"
-	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", net.JoinHostPort(addr, kubeletPort))
+func (k *kubeCluster) kubeletAnswers(ctx context.Context, addr string) bool {
+	conn, err := (&net.Dialer{Timeout: time.Second}).DialContext(ctx, "tcp", net.JoinHostPort(addr, k.kubeletPort))
 	if err == nil {
 		conn.Close()
 	}
@@ -246,7 +255,7 @@ func (k *kubeCluster) LostHostAnswers(ctx context.Context, host string) bool {
 		return false
 	}
 	nodes, _ := client.NodeList(ctx)
-	return slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Labels[kube.LostMaster] == host && kubeletAnswers(ctx, n.Address) })
+	return slices.ContainsFunc(nodes, func(n kube.Node) bool { return n.Labels[kube.LostMaster] == host && k.kubeletAnswers(ctx, n.Address) })
 }
 
 // UnmarkLost removes the mark "lost" from the Node of a host that is back. It does nothing if the Node has no such mark.

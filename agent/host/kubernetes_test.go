@@ -2,7 +2,9 @@ package host
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -146,5 +148,43 @@ func TestKubernetesNodeReloaded(t *testing.T) {
 	api.client.Close()
 	if !slices.Equal(patched, []string{"n2", "pi-two"}) {
 		t.Errorf("the mark was removed from %v", patched)
+	}
+}
+
+// TestMarkOutOfService: no Node is marked while its kubelet answers, and a cluster without Nodes is told from one that
+// lacks this host's.
+func TestMarkOutOfService(t *testing.T) {
+	kubelet := httptest.NewServer(http.NotFoundHandler())
+	defer kubelet.Close()
+	address, port, _ := net.SplitHostPort(kubelet.Listener.Addr().String())
+	node := func(name string) string {
+		return fmt.Sprintf(`{"metadata":{"name":%q},"status":{"addresses":[{"type":"InternalIP","address":%q}]}}`, name, address)
+	}
+	for name, c := range map[string]struct{ nodes, addr, want string }{
+		"its kubelet answers":    {node("n1"), "", "n1 is on, since it answers at " + address},
+		"under another name":     {node("pi-one"), address, "n1 is on"},
+		"only others have Nodes": {node("n2"), "", "has no Node of n1"},
+		"there are no Nodes":     {"", "", ErrNoNodes.Error()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("Content-Type", "application/json")
+				switch {
+				case r.Method != http.MethodGet:
+					t.Errorf("%s %s", r.Method, r.URL)
+				case r.URL.Path == "/api/v1/nodes":
+					fmt.Fprintf(w, `{"kind":"NodeList","apiVersion":"v1","metadata":{"resourceVersion":"1"},"items":[%s]}`, c.nodes)
+				default:
+					http.NotFound(w, r)
+				}
+			}))
+			defer s.Close()
+			api := &kubeAPI{cfg: config.API{URL: s.URL}, node: "n2", kubeNode: func() string { return "n2" }}
+			_, err := (&kubeCluster{api: api, kubeletPort: port}).MarkOutOfService(t.Context(), "n1", c.addr, "off")
+			api.client.Close()
+			if !strings.Contains(fmt.Sprint(err), c.want) {
+				t.Errorf("%v, want %q", err, c.want)
+			}
+		})
 	}
 }

@@ -223,12 +223,13 @@ func (i *testInspector) Gone(ctx context.Context) *controlplane.Obstacle {
 
 // testKubernetes holds what a new master tidies in Kubernetes. All hosts share it.
 type testKubernetes struct {
-	Mu     sync.Mutex
-	lost   map[string]bool // Nodes that are marked; true = as out of service
-	Leases []string        // hosts whose leases were cleared
-	Fails  int             // so many calls fail
-	nodes  []kube.Node
-	lists  int // how often they were listed
+	Mu      sync.Mutex
+	lost    map[string]bool // Nodes that are marked; true = as out of service
+	Leases  []string        // hosts whose leases were cleared
+	Fails   int             // so many calls fail
+	MarkErr error           // why no Node can be marked as out of service
+	nodes   []kube.Node
+	lists   int // how often they were listed
 }
 
 func (c *testKubernetes) Nodes(context.Context) ([]kube.Node, error) {
@@ -283,6 +284,9 @@ func (c *testKubernetes) LostHosts(context.Context) ([]string, error) {
 func (c *testKubernetes) MarkOutOfService(_ context.Context, host, _, _ string) (bool, error) {
 	c.Mu.Lock()
 	defer c.Mu.Unlock()
+	if c.MarkErr != nil {
+		return false, c.MarkErr
+	}
 	already := c.lost[host]
 	c.lost[host] = true
 	return already, c.call()

@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
@@ -32,6 +33,11 @@ func (s *Supervisor) readLostNodes(ctx context.Context) {
 // MarkLost carries out `relevo lost`: it marks a host as off because an operator says so.
 func (s *Supervisor) MarkLost(ctx context.Context, request api.Order, done api.Done) (api.Done, error) {
 	already, err := s.markOff(ctx, request.To, "off, says "+request.By)
+	if errors.Is(err, host.ErrNoNodes) {
+		done.Unchanged = true
+		done.Text = request.To + " has no pods to move, since " + err.Error()
+		return done, nil
+	}
 	if err != nil {
 		return done, err
 	}
