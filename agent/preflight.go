@@ -39,17 +39,34 @@ func CheckHost(ctx context.Context, cfg *config.Config) error {
 		return err
 	}
 	if err := checkWritable(cfg.DataDir); err != nil {
-		return opaqueError{explainUnwritable(cfg.DataDir, err)}
+		return config.Blame("data_dir", opaqueError{explainUnwritable(cfg.DataDir, err)})
 	}
 	if err := checkVisibleToAgent(ctx, cfg); err != nil || cfg.Candidate == nil {
 		return err
 	}
 	if v := cfg.Candidate.VIP; v != nil && v.Interface != "" {
 		if _, err := net.InterfaceByName(v.Interface); err != nil {
-			return fmt.Errorf("candidate.vip.interface: %s is not there: `ip -br link` lists the interfaces of this host", v.Interface)
+			return config.Blame("candidate.vip.interface",
+				fmt.Errorf("candidate.vip.interface: %s is not there: `ip -br link` lists the interfaces of this host", v.Interface))
 		}
 	}
-	return host.CheckUnits(ctx, cfg.Candidate.ControlPlane.Units)
+	return config.Blame("candidate.control_plane.units", host.CheckUnits(ctx, cfg.Candidate.ControlPlane.Units))
+}
+
+// CheckListeners returns an error for each address in cfg at which this host cannot listen. The agent starts nevertheless.
+func CheckListeners(cfg *config.Config) (errs []error) {
+	for _, listener := range []struct{ key, address string }{{"dns.listen", cfg.DNS.Listen}, {"http.listen", cfg.HTTP.Listen}} {
+		at, err := netip.ParseAddrPort(listener.address)
+		if err != nil { // It is off.
+			continue
+		}
+		isVIP := cfg.Candidate != nil && cfg.Candidate.VIP != nil && cfg.Candidate.VIP.Address.Addr() == at.Addr()
+		if !isVIP && !at.Addr().IsUnspecified() && !isLocalAddress(at.Addr()) {
+			errs = append(errs, config.Blame(listener.key,
+				fmt.Errorf("%s: %s is no address of this host, so nothing will answer there: `ip -br address` lists them", listener.key, at.Addr())))
+		}
+	}
+	return errs
 }
 
 // CheckChange returns an error if this host would lose a role or its vote by going from the current settings to cfg.
@@ -64,8 +81,8 @@ func CheckChange(current []api.Setting, cfg *config.Config) error {
 		return err == nil
 	}
 	if was, ok := api.SettingOf(current, "data_dir").Value.(string); ok && hasVote(was) && !hasVote(cfg.DataDir) {
-		return fmt.Errorf("data_dir: this host would lose its vote and its replica, which are in %s: "+
-			"write `data_dir: %[1]s`, or stop the agent and move that directory to %s first", was, cfg.DataDir)
+		return config.Blame("data_dir", fmt.Errorf("data_dir: this host would lose its vote and its replica, which are in %s: "+
+			"write `data_dir: %[1]s`, or stop the agent and move that directory to %s first", was, cfg.DataDir))
 	}
 	if possible, _, finding := host.DutyOf(cfg).LimitToPersistent("/"); len(recorded) > 0 && cfg.Candidate != nil && !possible.Candidate {
 		return fmt.Errorf("%w: %s; %s", config.ErrRoleLost, finding.What, finding.Do)
@@ -91,15 +108,15 @@ func (a *agent) preflight(ctx context.Context) error {
 // keys can be read.
 func validateMembership(cfg *config.Config, id *peer.Identity) error {
 	if id.Cluster() != cfg.Cluster {
-		return fmt.Errorf("the configuration is for the cluster %s, this host belongs to %s: "+
-			"write `cluster: %[2]s`, or join the other cluster with `sudo relevo join --leave-old TOKEN`", cfg.Cluster, id.Cluster())
+		return config.Blame("cluster", fmt.Errorf("the configuration is for the cluster %s, this host belongs to %s: "+
+			"write `cluster: %[2]s`, or join the other cluster with `sudo relevo join --leave-old TOKEN`", cfg.Cluster, id.Cluster()))
 	}
 	if id.Node() != cfg.Node {
-		return fmt.Errorf("the configuration names this host %s, its certificate %s: write `node: %[2]s`; "+
-			"`sudo relevo rename %[1]s` gives it the other name then", cfg.Node, id.Node())
+		return config.Blame("node", fmt.Errorf("the configuration names this host %s, its certificate %s: write `node: %[2]s`; "+
+			"`sudo relevo rename %[1]s` gives it the other name then", cfg.Node, id.Node()))
 	}
 	if _, err := peer.ReadGossipKeys(cfg.Gossip.KeyFile); err != nil {
-		return opaqueError{err}
+		return config.Blame("gossip.key_file", opaqueError{err})
 	}
 	return nil
 }
@@ -109,7 +126,7 @@ func validateMachine(cfg *config.Config) error {
 	if cfg.Socket != "" && cfg.Socket != config.DefaultSocket { // systemd creates the default directory.
 		dir := filepath.Dir(cfg.Socket)
 		if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-			return fmt.Errorf("socket: there is no folder %s: make it, or remove the key", dir)
+			return config.Blame("socket", fmt.Errorf("socket: there is no folder %s: make it, or remove the key", dir))
 		}
 	}
 	return validateNetwork(cfg)
@@ -119,16 +136,16 @@ func validateMachine(cfg *config.Config) error {
 func validateNetwork(cfg *config.Config) error {
 	if cfg.Interface != "" && !cfg.Advertise.IsValid() {
 		if _, err := net.InterfaceByName(cfg.Interface); err != nil {
-			return fmt.Errorf("interface: %s is not there: `ip -br link` lists the interfaces of this host", cfg.Interface)
+			return config.Blame("interface", fmt.Errorf("interface: %s is not there: `ip -br link` lists the interfaces of this host", cfg.Interface))
 		}
 	}
 	if cfg.Advertise.IsValid() && !isLocalAddress(cfg.Advertise) {
-		return fmt.Errorf("advertise: %s is no address of this host: `ip -br address` lists them; without the key relevo chooses one",
-			cfg.Advertise)
+		return config.Blame("advertise", fmt.Errorf("advertise: %s is no address of this host: `ip -br address` lists them; without the key relevo chooses one",
+			cfg.Advertise))
 	}
 	if c := cfg.Candidate; c != nil && c.VIP != nil && !cfg.Advertise.IsValid() {
 		if _, _, err := host.ChooseInterface(cfg.Interface, c.VIP.Address.Addr()); errors.Is(err, lan.ErrOwnAddress) {
-			return err
+			return config.Blame("candidate.vip.address", err)
 		}
 	}
 	return nil
@@ -146,8 +163,8 @@ func checkVisibleToAgent(ctx context.Context, cfg *config.Config) error {
 	if err != nil || properties["ProtectHome"] == "no" || properties["ProtectHome"] == "" {
 		return nil // There is no systemd, or the operator has turned the protection off.
 	}
-	return fmt.Errorf("%s: systemd hides %s from the agent (ProtectHome= of %s): choose a folder such as /var/lib/relevo",
-		key, path, host.Unit)
+	return config.Blame(key, fmt.Errorf("%s: systemd hides %s from the agent (ProtectHome= of %s): choose a folder such as /var/lib/relevo",
+		key, path, host.Unit))
 }
 
 // findPathInHome returns the first configuration key whose path systemd's ProtectHome= hides, and that path. Both are

@@ -2,7 +2,9 @@ package config
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -75,6 +77,54 @@ func (f Files) Settings() (*Config, []api.Setting, error) {
 		}
 	}
 	return c, settings, nil
+}
+
+// keyError is an error whose cause is the value of a key.
+type keyError struct {
+	error
+	key string
+}
+
+func (e keyError) Unwrap() error { return e.error }
+
+// Blame notes that the value of key has caused err, for [Files.Locate]. It returns nil for nil.
+func Blame(key string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return keyError{err, key}
+}
+
+// Locate puts the file and line of a blamed key in front of err. Any other error stays as it is.
+func (f Files) Locate(err error) error {
+	if blamed, ok := errors.AsType[keyError](err); ok {
+		if s := f.find(blamed.key); len(s) > 0 {
+			return fmt.Errorf("%s:%d: %w", s[0].File, s[0].Line, err)
+		}
+	}
+	return err
+}
+
+// InDropIns returns those of the keys that a drop-in has, even if they have no effect yet. Each value is a text as it
+// is written, but "false" for any way to say that, and "" for a list or a section.
+func (f Files) InDropIns(keys ...string) []api.Setting {
+	return Files{DropIns: f.DropIns}.find(keys...)
+}
+
+func (f Files) find(keys ...string) (settings []api.Setting) {
+	d := newDecoder()
+	d.partial = true
+	_, _ = d.decode(f, os.Hostname) // The keys are known in spite of mistakes.
+	for _, key := range keys {
+		if n := d.nodes[key]; n != nil {
+			s := api.Setting{Key: key, Value: n.Value, File: d.fileOf[n], Line: n.Line}
+			if isFalse(n) {
+				s.Value = "false"
+			}
+			settings = append(settings, s)
+		}
+	}
+	return settings
 }
 
 // Annotated returns [Config.YAML] with the file and line of each setting as a comment.

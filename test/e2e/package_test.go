@@ -99,7 +99,9 @@ func packageTests(t *testing.T, c *cluster) {
 		} {
 			ok(t, m.WriteFile(stepContext(t), "/etc/relevo/relevo.yaml", []byte(step.text), 0o640))
 			_, err := m.Run(stepContext(t), "systemctl", "reload", "relevo.service")
-			ok(t, err)
+			if (err != nil) != strings.Contains(step.text, "max_log") {
+				t.Fatalf("the reload that says %q: %v", step.says, err)
+			}
 			ok(t, hosts.Until(within(t, 20*time.Second), "the journal to say "+step.says, func(ctx context.Context) error {
 				out, err := m.Run(ctx, "journalctl", "-q", "--no-pager", "-n", "12", "-u", "relevo.service")
 				if err == nil && !strings.Contains(out, step.says) {

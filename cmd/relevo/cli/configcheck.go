@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,6 +20,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/setup"
+	"relevo.dev/relevo/systemd"
 )
 
 func newConfigCheckCommand(a *App) *cobra.Command {
@@ -42,6 +45,10 @@ func newConfigCheckCommand(a *App) *cobra.Command {
 		defer client.Close()
 		check.path = configPath(args)
 		check.askAgent = client.Settings
+		check.askStatus = client.Status
+		manager := systemd.NewManager()
+		defer manager.Close()
+		check.unitState = manager.State
 		result, err := check.run(cmd.Context())
 		if err != nil {
 			return err
@@ -58,6 +65,8 @@ type configCheck struct {
 	dropIns   []string // NAME=FILE
 	otherHost bool
 	askAgent  func(context.Context) (api.Settings, error)
+	askStatus func(context.Context) (api.Status, error)
+	unitState func(ctx context.Context, unit string) (systemd.State, error)
 }
 
 // configVerdict describes a configuration that has passed the check.
@@ -69,6 +78,8 @@ type configVerdict struct {
 	Compared bool     `json:"compared"`
 	Restart  []string `json:"restart"`
 	Reload   []string `json:"reload"`
+
+	warnings []error // They become notes.
 }
 
 func (v *configVerdict) note(format string, args ...any) {
@@ -123,11 +134,14 @@ func (c configCheck) run(ctx context.Context) (*configVerdict, error) {
 			return nil, err
 		}
 	}
-	if err := c.checkHost(ctx, cfg, v); err != nil {
+	if err := files.Locate(c.checkHost(ctx, cfg, v)); err != nil {
 		if c.path != c.installed {
 			return nil, fmt.Errorf("%s does not fit this host (add --other-host if it is for another): %w", c.path, err)
 		}
-		return nil, fmt.Errorf("the agent cannot start with %s: %w", strings.Join(v.Files, " and "), err)
+		return nil, fmt.Errorf("the configuration does not fit this host: %w", err)
+	}
+	for _, warning := range v.warnings {
+		v.note("Warning: %v.", files.Locate(warning))
 	}
 	return v, nil
 }
@@ -199,15 +213,16 @@ func (c configCheck) checkHost(ctx context.Context, cfg *config.Config, v *confi
 		return nil // it names another host
 	}
 	if err := setup.OutsideVIP(cfg, host.SurveyNetwork); err != nil {
-		return err
+		return config.Blame("candidate.vip.address", err)
 	}
+	v.warnings = agent.CheckListeners(cfg)
 	switch err := agent.CheckHost(ctx, cfg); {
 	case errors.Is(err, fs.ErrPermission):
 		v.note("Only root can check whether the agent of this host can start with it.")
 		return nil
 	case errors.Is(err, fs.ErrNotExist) && isMember:
-		return fmt.Errorf("peer.pki_dir: %s does not have the keys of this member, which are in %v: correct the key, or move them",
-			cfg.Peer.PKIDir, api.SettingOf(current, "peer.pki_dir").Value)
+		return config.Blame("peer.pki_dir", fmt.Errorf("peer.pki_dir: %s does not have the keys of this member, which are in %v: correct the key, or move them",
+			cfg.Peer.PKIDir, api.SettingOf(current, "peer.pki_dir").Value))
 	case errors.Is(err, fs.ErrNotExist):
 		v.note("This host is in no cluster yet: `sudo relevo init` or `sudo relevo join TOKEN` comes next.")
 		return nil
@@ -217,6 +232,11 @@ func (c configCheck) checkHost(ctx context.Context, cfg *config.Config, v *confi
 	if err := agent.CheckChange(current, cfg); err != nil {
 		return err
 	}
+	if cfg.Candidate != nil {
+		if err := cmp.Or(c.checkUnits(ctx, cfg.Candidate.ControlPlane, v), c.checkVIP(ctx, cfg)); err != nil {
+			return err
+		}
+	}
 	v.Compared = agentErr == nil
 	if v.Compared {
 		v.Restart, v.Reload = cfg.Pending(running.Settings)
@@ -224,6 +244,45 @@ func (c configCheck) checkHost(ctx context.Context, cfg *config.Config, v *confi
 		v.note("It was not compared with the settings of the running agent: %v.", agentErr)
 	}
 	return nil
+}
+
+// checkUnits refuses a control plane that systemd could not start, and warns of missing standby units.
+func (c configCheck) checkUnits(ctx context.Context, plane config.ControlPlane, v *configVerdict) error {
+	check := func(key, unit, consequence string) error {
+		state, err := c.unitState(ctx, unit)
+		if err != nil || state.Load == "loaded" { // Without systemd nothing is known.
+			return nil
+		}
+		return config.Blame(key, fmt.Errorf("%s: %s is %s for systemd, so %s: install it, or correct the key", key, unit, state.Load, consequence))
+	}
+	for _, unit := range plane.Units {
+		if err := check("candidate.control_plane.units", unit, "this host could not run the control plane"); err != nil {
+			return err
+		}
+	}
+	for _, unit := range plane.StandbyUnits {
+		if err := check("candidate.control_plane.standby_units", unit, "it will not run while this host is a standby"); err != nil {
+			v.warnings = append(v.warnings, err)
+		}
+	}
+	return nil
+}
+
+// checkVIP refuses a virtual IP other than the master's, unless this host is the only candidate.
+func (c configCheck) checkVIP(ctx context.Context, cfg *config.Config) error {
+	if cfg.Candidate.VIP == nil {
+		return nil
+	}
+	s, err := c.askStatus(ctx)
+	if err != nil || s.VIP == nil || s.Master == nil || (s.Master.Node == cfg.Node && len(s.Standbys) == 0) {
+		return nil // There is nothing to compare it with.
+	}
+	own := cfg.Candidate.VIP.Address.Addr()
+	if shared, err := netip.ParsePrefix(s.VIP.Address); err != nil || shared.Addr() == own {
+		return nil
+	}
+	return config.Blame("candidate.vip.address", fmt.Errorf("candidate.vip.address: the cluster has the virtual IP %s, so clients would not find the API at %s: "+
+		"correct the key; `sudo relevo vip set ADDRESS` changes it on all hosts", s.VIP.Address, own))
 }
 
 // currentSettings returns those of the running agent, or else those of the installed files if this host is a member

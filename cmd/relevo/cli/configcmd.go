@@ -43,6 +43,23 @@ func newConfigShowCommand(a *App) *cobra.Command {
 	return cmd
 }
 
+// newBeforeReloadCommand returns the command that relevo.service runs before it signals the agent, which cannot tell
+// systemd that it has refused the files.
+func newBeforeReloadCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:    "before-reload [FILE]",
+		Short:  "Fail if the agent would refuse to reload its configuration",
+		Hidden: true,
+		Args:   cobra.MaximumNArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if _, err := config.LoadForAgent(configPath(args)); err != nil {
+				return fmt.Errorf("nothing was reloaded: %w", config.WithHeading(err))
+			}
+			return nil
+		},
+	}
+}
+
 func configPath(args []string) string {
 	if len(args) > 0 {
 		return args[0]

@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/systemd"
 )
 
 const candidateSection = "candidate: {control_plane: {kind: k3s}}\n"
@@ -52,8 +53,8 @@ func TestConfigCheckOnMember(t *testing.T) {
 		"the same template":     {main: base, want: "[] []"},
 		"a changed drop-in":     {dropIn: "max_lag: 20s", want: "[lease_ttl] [max_lag]"},
 		"a mistake":             {dropIn: "\nmax_lag: 20", want: "relevo.d/a.yaml:2:10"},
-		"no such interface":     {dropIn: "interface: none0", want: "none0 is not there"},
-		"the same in a file":    {main: base + "interface: none0", want: "none0 is not there"},
+		"no such interface":     {dropIn: "interface: none0", want: "relevo.d/a.yaml:1: interface: none0 is not there"},
+		"the same in a file":    {main: base + "interface: none0", want: "source:6: interface: none0 is not there"},
 		"another name":          {main: strings.Replace(base, "n1", "n2", 1), want: "--other-host"},
 		"no keys":               {dropIn: "peer: {pki_dir: " + dir + "/other}", want: "does not have the keys of this member"},
 		"no vote":               {dropIn: "data_dir: " + dir + "/other", want: "would lose its vote"},
@@ -81,6 +82,70 @@ func TestConfigCheckOnMember(t *testing.T) {
 	other := configCheck{path: saveFile(t, t.TempDir()+"/n2", "cluster: shed\nnode: n2\ninterface: none0"), installed: installed, otherHost: true}
 	if _, err := other.run(t.Context()); err != nil {
 		t.Errorf("for another host: %v", err)
+	}
+}
+
+func TestConfigCheckOnCandidate(t *testing.T) {
+	dir := t.TempDir()
+	if _, err := peer.Init(dir+"/pki", dir+"/gossip.key", "home", "n1"); err != nil {
+		t.Fatal(err)
+	}
+	installed := saveFile(t, dir+"/relevo.yaml", fmt.Sprintf("cluster: home\nnode: n1\ndata_dir: %s/lib\npeer: {pki_dir: %[1]s/pki}\n"+
+		"gossip: {key_file: %[1]s/gossip.key}\ncandidate: {control_plane: {kind: k3s}, vip: {address: 203.0.113.9/24, port: 6443, interface: lo}}\n", dir))
+	unitState := func(_ context.Context, unit string) (systemd.State, error) {
+		if unit == "none.service" {
+			return systemd.State{Load: "not-found"}, nil
+		}
+		return systemd.State{Load: "loaded"}, nil
+	}
+	const otherVIP = "candidate: {vip: {address: 203.0.113.8/24}}"
+	for name, tc := range map[string]struct{ dropIn, master, fails, warns string }{
+		"as installed":            {master: "n2"},
+		"no such unit":            {dropIn: "candidate: {control_plane: {units: [none.service]}}", fails: "a.yaml:1: candidate.control_plane.units: none.service is not-found"},
+		"no such standby unit":    {dropIn: "candidate: {control_plane: {standby_units: [none.service]}}", warns: "none.service is not-found"},
+		"another virtual IP":      {dropIn: otherVIP, master: "n2", fails: "a.yaml:1: candidate.vip.address: the cluster has the virtual IP 203.0.113.9/24"},
+		"on the only candidate":   {dropIn: otherVIP, master: "n1"},
+		"without a master":        {dropIn: otherVIP},
+		"DNS at a foreign place":  {dropIn: "dns: {listen: 203.0.113.7}", warns: "a.yaml:1: dns.listen: 203.0.113.7 is no address of this host"},
+		"DNS at the virtual IP":   {dropIn: "dns: {listen: 203.0.113.9}"},
+		"DNS at all addresses":    {dropIn: "dns: {listen: 0.0.0.0}"},
+		"HTTP at a foreign place": {dropIn: "http: {listen: 203.0.113.7:7948}", warns: "http.listen"},
+	} {
+		saveFile(t, dir+"/relevo.d/a.yaml", tc.dropIn)
+		check := configCheck{path: installed, installed: installed, askAgent: noAgent, unitState: unitState}
+		check.askStatus = func(context.Context) (api.Status, error) {
+			s := api.Status{VIP: &api.VIP{Address: "203.0.113.9/24"}}
+			if tc.master != "" {
+				s.Master = &api.Master{Node: tc.master}
+			}
+			return s, nil
+		}
+		verdict, err := check.run(t.Context())
+		if (err != nil) != (tc.fails != "") || !strings.Contains(fmt.Sprint(err), tc.fails) {
+			t.Errorf("%s: %v, want %q", name, err, tc.fails)
+		} else if err == nil && ((len(verdict.Notes) > 0) != (tc.warns != "") || !strings.Contains(fmt.Sprint(verdict.Notes), tc.warns)) {
+			t.Errorf("%s: the notes are %q, want %q", name, verdict.Notes, tc.warns)
+		}
+	}
+}
+
+// TestReloadFails runs the first ExecReload= of the unit.
+func TestReloadFails(t *testing.T) {
+	unit, err := os.ReadFile("../../../systemd/relevo.service")
+	noError(t, err)
+	_, rest, _ := strings.Cut(string(unit), "\nExecReload=")
+	line, _, _ := strings.Cut(rest, "\n")
+	command, isOurs := strings.CutPrefix(line, "/usr/bin/relevo ")
+	if !isOurs {
+		t.Fatalf("a reload begins with %q", line)
+	}
+	dir := t.TempDir()
+	path := saveFile(t, dir+"/relevo.yaml", "cluster: home\nnode: n1\ndata_dir: "+dir)
+	for dropIn, want := range map[string]string{"max_lag: 20s": "", "max_log: 20s": "a.yaml:1:1"} {
+		saveFile(t, dir+"/relevo.d/a.yaml", dropIn)
+		if code, _, errs := relevo(t, nil, command, path); (code == ExitOK) != (want == "") || !strings.Contains(errs, want) {
+			t.Errorf("%s: exit code %d: %s", dropIn, code, errs)
+		}
 	}
 }
 

@@ -189,7 +189,7 @@ func coreGroups(a *App) []Group {
 		}},
 		{Commands: []*cobra.Command{
 			newRehearsalCommand(), newPacketSocketCommand(a), newStayWorkerCommand(), newStaticPodsCommand(a),
-			newRemovalCommand(a), newManCommand(a),
+			newRemovalCommand(a), newBeforeReloadCommand(), newManCommand(a),
 		}},
 	}
 }
