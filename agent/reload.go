@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"sync"
 
@@ -11,7 +10,6 @@ import (
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/failover/mastership"
-	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/health"
 )
 
@@ -70,17 +68,17 @@ func (a *agent) watchReload(ctx context.Context) error {
 		a.notify.Reloading()
 		a.reload(ctx)
 		a.notify.Ready()
+		a.recordRoles()
 	}
 }
 
-// recordRoles writes down the roles with which the agent has started, so that a later configuration cannot drop one
-// unnoticed. An agent without a configuration file needs no record.
+// recordRoles writes down the configuration that is in force, so that a later one cannot drop a role unnoticed. An agent
+// without a configuration file needs no record.
 func (a *agent) recordRoles() {
-	cfg := a.cluster.Config
-	if a.opts.ConfigPath == "" || slices.Equal(cfg.Roles(), config.RecordedRoles(cfg.DataDir)) {
+	if a.opts.ConfigPath == "" {
 		return
 	}
-	if err := durable.Replace(config.RolesPath(cfg.DataDir), []byte(strings.Join(cfg.Roles(), "\n")+"\n"), 0o600); err != nil {
+	if err := a.cluster.Live.Load().RecordRoles(); err != nil {
 		a.cluster.Log.Warn("the roles of this host were not recorded", "err", err)
 	}
 }

@@ -7,14 +7,15 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/durable"
 )
 
 // A host is a candidate, and has a virtual IP, because its files have a section that `relevo init` or `relevo join`
 // wrote. A template that replaces relevo.yaml easily lacks it, and would end the control plane at the next restart. So the
-// agent records which of these sections it runs with, and only `false` in the place of one gives it up.
+// agent of a candidate records its configuration, and goes on with that one, also after a boot, until the files have the
+// section again or `false` in its place.
 
 // ErrRoleLost means that a configuration lacks a section with which this host has run.
 var ErrRoleLost = errors.New("this host would lose a role")
@@ -28,9 +29,6 @@ func (c *Candidate) declineVIP() {
 	c.VIP = nil
 	c.noVIP = true
 }
-
-// RolesPath returns the file in a data directory in which the agent records [Config.Roles], one in a line.
-func RolesPath(dataDir string) string { return filepath.Join(dataDir, "roles") }
 
 // Roles returns the optional sections that c has.
 func (c *Config) Roles() []string {
@@ -48,16 +46,46 @@ func RolesIn(settings []api.Setting) []string {
 	return slices.DeleteFunc(slices.Clone(optionalSections), func(section string) bool { return !hasSection(settings, section) })
 }
 
-// RecordedRoles returns the roles with which the agent has last run. A record that cannot be read counts as none,
+// recordPath returns the file with the configuration with which this host last ran as a candidate. packaging/preinst
+// knows its name.
+func recordPath(dataDir string) string { return filepath.Join(dataDir, "candidate.yaml") }
+
+// RecordRoles records the configuration of a running agent, or that this host is no candidate. It writes only a change.
+func (c *Config) RecordRoles() error {
+	was, err := os.ReadFile(recordPath(c.DataDir))
+	switch text := c.YAML(); {
+	case c.Candidate == nil && errors.Is(err, fs.ErrNotExist):
+		return nil
+	case c.Candidate == nil:
+		return ForgetRoles(c.DataDir)
+	case text != string(was):
+		return durable.Replace(recordPath(c.DataDir), []byte(text), 0o600)
+	}
+	return nil
+}
+
+// Recorded returns the configuration of [Config.RecordRoles], or nil. A record that cannot be read counts as none,
 // since it must not keep the agent from starting.
+func Recorded(dataDir string) *Config {
+	file, err := ReadFile(recordPath(dataDir))
+	if err != nil {
+		return nil
+	}
+	c, _ := Files{Main: file}.Parse()
+	return c
+}
+
+// RecordedRoles returns the roles with which the agent has last run.
 func RecordedRoles(dataDir string) []string {
-	text, _ := os.ReadFile(RolesPath(dataDir))
-	return strings.Fields(string(text))
+	if c := Recorded(dataDir); c != nil {
+		return c.Roles()
+	}
+	return nil
 }
 
 // ForgetRoles lets a host start with any configuration.
 func ForgetRoles(dataDir string) error {
-	if err := os.Remove(RolesPath(dataDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(recordPath(dataDir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the record of this host's roles: %w", err)
 	}
 	return nil

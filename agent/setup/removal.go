@@ -64,6 +64,9 @@ func (r *removal) run(ctx context.Context) (err error) {
 		return r.withoutConfig(ctx, err)
 	}
 	r.cfg = r.target.existing
+	if err := r.cfg.KeepsRoles(config.RecordedRoles(r.cfg.DataDir)); err != nil { // The agent runs with other settings.
+		return r.withoutConfig(ctx, err)
+	}
 	r.agent.Client = api.NewClient(r.cfg.Socket)
 	defer r.agent.Close()
 	if _, member := peer.Earlier(r.target.PKI, r.target.Gossip); !member && len(boundUnits()) == 0 {

@@ -79,7 +79,7 @@ func (f faults) problems() []api.Problem {
 	}
 	if f.config != nil {
 		out.warn(api.CodeConfig, about{},
-			"the configuration file has a mistake: the agent goes on with the settings from before, and would not start again",
+			"the configuration file has a mistake: the agent goes on with the settings from before, and may not start again",
 			f.config.Error(),
 			"correct it, then `sudo relevo config check` and `sudo systemctl reload relevo`")
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -48,7 +49,7 @@ func TestConfigCheckOnMember(t *testing.T) {
 		text, _ := json.Marshal(api.Settings{Settings: running.Settings()})
 		return answer, json.Unmarshal(text, &answer)
 	}
-	for name, tc := range map[string]struct{ main, dropIn, roles, want string }{
+	for name, tc := range map[string]struct{ main, dropIn, was, want string }{
 		"as installed":          {want: "[] []"},
 		"the same template":     {main: base, want: "[] []"},
 		"a changed drop-in":     {dropIn: "max_lag: 20s", want: "[lease_ttl] [max_lag]"},
@@ -58,11 +59,13 @@ func TestConfigCheckOnMember(t *testing.T) {
 		"another name":          {main: strings.Replace(base, "n1", "n2", 1), want: "--other-host"},
 		"no keys":               {dropIn: "peer: {pki_dir: " + dir + "/other}", want: "does not have the keys of this member"},
 		"no vote":               {dropIn: "data_dir: " + dir + "/other", want: "would lose its vote"},
-		"no candidate":          {main: base, roles: "candidate", want: "`candidate:` is missing"},
-		"no candidate in place": {roles: "candidate", want: "`candidate:` is missing"},
-		"on purpose":            {main: base + "candidate: false", roles: "candidate", want: "[] []"},
+		"no candidate":          {main: base, was: candidateSection, want: "`candidate:` is missing"},
+		"no candidate in place": {was: candidateSection, want: "`candidate:` is missing"},
+		"on purpose":            {main: base + "candidate: false", was: candidateSection, want: "[] []"},
 	} {
-		saveFile(t, config.RolesPath(dir+"/lib"), tc.roles)
+		before, err := config.Parse(strings.NewReader(base+tc.was), "")
+		noError(t, err)
+		noError(t, before.RecordRoles())
 		check := configCheck{path: installed, installed: installed, askAgent: askAgent}
 		if tc.main != "" {
 			check.path = saveFile(t, t.TempDir()+"/source", tc.main)
@@ -174,12 +177,13 @@ func TestRestartKeepsRoles(t *testing.T) {
 	dir := t.TempDir()
 	base := "cluster: home\nnode: n1\ndata_dir: " + dir + "\n"
 	saveFile(t, dir+"/relevo.d/a.yaml", "lease_ttl: 9s")
+	run := t.TempDir()
 	start := func() (*config.Config, error) {
-		fallback := configFallback{path: dir + "/relevo.yaml", dir: dir, clock: func() time.Duration { return 0 }}
+		fallback := configFallback{path: dir + "/relevo.yaml", dir: run, clock: func() time.Duration { return 0 }}
 		cfg, _, err := fallback.load()
 		if err == nil {
 			fallback.recordStart()
-			saveFile(t, config.RolesPath(dir), strings.Join(cfg.Roles(), "\n"))
+			noError(t, cfg.RecordRoles())
 		}
 		return cfg, err
 	}
@@ -188,7 +192,12 @@ func TestRestartKeepsRoles(t *testing.T) {
 	if _, err := start(); err != nil {
 		t.Fatal(err)
 	}
-	for _, template := range []string{base, base + candidateSection} {
+	record, err := os.Stat(dir + "/candidate.yaml")
+	noError(t, err)
+	for i, template := range []string{base, base, base + candidateSection} {
+		if i > 0 { // A boot empties that directory.
+			run = t.TempDir()
+		}
 		saveFile(t, dir+"/relevo.yaml", template)
 		if _, err := start(); !errors.Is(err, config.ErrRoleLost) {
 			t.Errorf("the restart by hand: %v", err)
@@ -197,8 +206,31 @@ func TestRestartKeepsRoles(t *testing.T) {
 			t.Errorf("the restart by systemd: %v, %+v", err, cfg)
 		}
 	}
-	saveFile(t, dir+"/relevo.yaml", base+"candidate: false")
-	if cfg, err := start(); err != nil || cfg.Candidate != nil {
-		t.Errorf("on purpose: %v, %+v", err, cfg)
+	if now, err := os.Stat(dir + "/candidate.yaml"); err != nil || !os.SameFile(record, now) {
+		t.Errorf("the record was written again (%v)", err)
+	}
+	for _, text := range []string{base + "candidate: false", base} {
+		saveFile(t, dir+"/relevo.yaml", text)
+		if cfg, err := start(); err != nil || cfg.Candidate != nil {
+			t.Errorf("on purpose: %v, %+v", err, cfg)
+		}
+	}
+}
+
+// TestUpgradeForgetsOutdatedRoles runs a function of preinst. Release 8 may have run without `candidate:` meanwhile.
+func TestUpgradeForgetsOutdatedRoles(t *testing.T) {
+	script, err := os.ReadFile("../../../packaging/preinst")
+	noError(t, err)
+	functions, _, _ := strings.Cut(string(script), "case \"$1\" in")
+	dir := t.TempDir()
+	cfg, err := config.Parse(strings.NewReader("cluster: home\nnode: n1\ndata_dir: "+dir+"\n"+candidateSection), "")
+	noError(t, err)
+	shown := saveFile(t, dir+"/shown", cfg.YAML())
+	for unit, stays := range map[string]bool{"../../../systemd/relevo.service": true, saveFile(t, dir+"/release8.service", "ExecReload=/bin/kill"): false} {
+		noError(t, cfg.RecordRoles())
+		out, err := exec.CommandContext(t.Context(), "sh", "-c", functions+"relevo() { cat "+shown+"; }; forget_outdated_roles "+unit).CombinedOutput()
+		if err != nil || (config.Recorded(dir) != nil) != stays {
+			t.Errorf("%s: %v, the record should stay: %v\n%s", unit, err, stays, out)
+		}
 	}
 }

@@ -21,6 +21,7 @@ import (
 // role away does so on any host: a template reaches all of them, and the master needs the others' votes.
 //
 // The last good and the last refused configuration are stored beside the lease, on tmpfs: a boot removes them all.
+// The one that keeps a role survives a boot, see [config.Recorded].
 type configFallback struct {
 	path  string
 	dir   string // of the lease file; "" = never fall back
@@ -44,19 +45,31 @@ func (f *configFallback) load() (cfg *config.Config, fellBack bool, err error) {
 		return cfg, false, err
 	}
 	f.text = configText(f.path)
+	earlier := f.earlier(err)
+	f.canFallBack = earlier != nil
 	refused, refusedErr := os.ReadFile(f.refusedPath())
+	if f.canFallBack && refusedErr == nil && bytes.Equal(refused, f.text) {
+		f.fellBack = true
+		return earlier, true, nil
+	}
+	return cfg, false, f.recordFailure(err)
+}
+
+// earlier returns the configuration to which this host may fall back, or nil. loadErr is what is wrong with the files.
+func (f *configFallback) earlier(loadErr error) *config.Config {
+	if errors.Is(loadErr, config.ErrRoleLost) {
+		if cfg, err := config.Load(f.path); err == nil {
+			return config.Recorded(cfg.DataDir)
+		}
+	}
 	good, goodErr := os.ReadFile(f.goodPath())
 	lease, leaseErr := leasefile.Read(filepath.Join(f.dir, filepath.Base(leasefile.DefaultPath)))
 	holdsLease := leaseErr == nil && f.clock() < lease.Deadline
-	f.canFallBack = goodErr == nil && (holdsLease || errors.Is(err, config.ErrRoleLost)) && !bytes.Equal(good, f.text)
-	refusedBefore := refusedErr == nil && bytes.Equal(refused, f.text)
-	if f.canFallBack && refusedBefore {
-		if cfg, err := config.Parse(bytes.NewReader(good), f.goodPath()); err == nil {
-			f.fellBack = true
-			return cfg, true, nil
-		}
+	if goodErr != nil || !holdsLease || bytes.Equal(good, f.text) {
+		return nil
 	}
-	return cfg, false, f.recordFailure(err)
+	cfg, _ := config.Parse(bytes.NewReader(good), f.goodPath()) // nil if this release refuses it
+	return cfg
 }
 
 // configText returns the configuration at path as one text, or nil if it cannot be read. If it has a mistake, the
