@@ -11,9 +11,11 @@ import (
 	"strings"
 	"testing"
 
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/kept"
+	"relevo.dev/relevo/agent/setup/uninstall"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -151,5 +153,24 @@ func TestPurgeKeepsOnlyCopies(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestRemovalAfterLeave: `relevo leave` advises stopping the agent, which then cannot tell that the others know.
+func TestRemovalAfterLeave(t *testing.T) {
+	b := newBox(t)
+	b.must("", "init", "--cluster", "home", "--node", "n1")
+	p, err := Paths{Config: b.path("etc/relevo.yaml")}.resolve()
+	if err != nil {
+		t.Fatal(err)
+	}
+	was, _ := peer.Earlier(p.PKI, p.Gossip)
+	for note, warns := range map[string]bool{"": true, fmt.Sprintf("%x\n", was.Key): false} {
+		var out strings.Builder
+		err := errors.Join(os.WriteFile(b.path("lib/departed"), []byte(note), 0o600),
+			(&removal{target: p, out: &out}).sayGoodbye(t.Context(), uninstall.Facts{Node: "n1"}, uninstall.Go))
+		if err != nil || strings.Contains(out.String(), "do not know") != warns {
+			t.Errorf("with the note %q: %v: %s", note, err, &out)
+		}
 	}
 }

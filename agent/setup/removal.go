@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/membership"
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/setup/uninstall"
 	"relevo.dev/relevo/agent/util/sanitize"
@@ -203,24 +204,40 @@ func (r *removal) askAgent(ctx context.Context, f *uninstall.Facts) {
 
 // leave takes this host out of the cluster, and leaves a worker behind.
 func (r *removal) leave(ctx context.Context, f uninstall.Facts, step uninstall.Step) error {
-	left := f.Alone
+	if err := r.sayGoodbye(ctx, f, step); err != nil {
+		return err
+	}
+	if err := r.stopAgent(ctx); err != nil {
+		return err
+	}
+	return r.becomeWorker(ctx)
+}
+
+// sayGoodbye tells the other members that this host leaves, or else the person that they do not know it.
+func (r *removal) sayGoodbye(ctx context.Context, f uninstall.Facts, step uninstall.Step) error {
+	left := f.Alone || r.target.hasLeft()
 	if f.Status != nil {
 		force := step == uninstall.Go && f.Stays == "" // the control plane runs without this cluster, or nowhere
 		done, err := r.agent.order(ctx, api.Order{Verb: api.VerbLeave, Why: "relevo was removed", Force: force})
 		if err != nil && step == uninstall.Leave {
 			return uninstall.Failed(step, "this host could not leave its cluster: "+err.Error())
 		}
-		if left = err == nil; left {
+		if err == nil {
+			left = true
 			r.say("%s", done.Text)
 		}
 	}
 	if !left {
 		r.say("the other hosts do not know that this one has left: if they keep relevo, run `sudo relevo remove %s` on one of them", f.Node)
 	}
-	if err := r.stopAgent(ctx); err != nil {
-		return err
-	}
-	return r.becomeWorker(ctx)
+	return nil
+}
+
+// hasLeft reports whether the other members have heard that this host leaves, or have removed it. It needs no agent.
+func (p *target) hasLeft() bool {
+	was, _ := peer.Earlier(p.PKI, p.Gossip)
+	left, removed := membership.Left(p.Data, was)
+	return left || removed != ""
 }
 
 // keep gives the control plane back to this host. The pause lets the agent end without stopping it, and

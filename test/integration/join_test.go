@@ -253,3 +253,30 @@ func TestVoterReplaced(t *testing.T) {
 		w.Undisturbed()
 	})
 }
+
+// TestReplacementRevokesSpareTokens: a token for replacing a dead host must not replace its successor.
+func TestReplacementRevokesSpareTokens(t *testing.T) {
+	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+		w.Enrolled(4)
+		w.Keyed(3)
+		w.Host("m4").Crash()
+		w.Missed("m4")
+		replace := api.TokenSpec{Node: "m4", Replace: true}
+		spare := w.Token("n1", replace)
+		other := w.Token("n1", api.TokenSpec{Node: "v3", Replace: true})
+		used := w.Token("n1", replace)
+		if _, err := w.Host("m4").Replacement("10.0.0.50", "card").Join(used, "m4", "n1"); err != nil {
+			t.Fatal(err)
+		}
+		list, err := w.Host("n1").Ask().Tokens(t.Context())
+		if err != nil || len(list.Tokens) < 3 {
+			t.Fatalf("%+v, %v", list, err)
+		}
+		want := map[string]string{spare.ID(): api.TokenRevoked, other.ID(): "good", used.ID(): "used up"}
+		for _, token := range list.Tokens[:3] {
+			if token.State != want[token.ID] {
+				t.Errorf("%+v, want %s", token, want[token.ID])
+			}
+		}
+	})
+}

@@ -192,5 +192,8 @@ func (r *Registrar) handleAdmit(ctx context.Context, from string, in admitReques
 	if errors.As(err, &bad) {
 		return admitReply{Code: string(bad.Code), Why: bad.Why}, nil
 	}
+	if former, _ := t.Member(in.Node); err == nil && string(former.Key) != string(in.Key) {
+		r.revokeSpareTokens(ctx, in.Node, in.Token)
+	}
 	return admitReply{Guest: r.cluster.Quorum.State().Trust.Guest(in.Node)}, err
 }

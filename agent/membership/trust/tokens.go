@@ -60,6 +60,22 @@ func (r *Registrar) OrderToken(ctx context.Context, o api.Order, d api.Done) (ap
 	return d, r.cluster.Quorum.Apply(ctx, quorum.NewToken(quorum.Token{ID: o.Token.ID, Key: o.Token.Key, Until: until, Uses: o.Token.Uses, Node: o.Token.Node, Replace: o.Token.Replace, Guest: o.Token.Guest}, o.By))
 }
 
+// revokeSpareTokens revokes the other tokens for replacing node, after a host has taken that name with the token used.
+// They were meant for the former host, and would let anybody replace the new one. This is no part of the admission in
+// Raft's state machine, since voters of release 8 have to arrive at the same state.
+func (r *Registrar) revokeSpareTokens(ctx context.Context, node, used string) {
+	trust := r.cluster.Quorum.State().Trust
+	admitting, _ := trust.Token(used)
+	for _, k := range trust.Tokens {
+		if !k.Replace || k.Node != node || k.ID == used || k.Revoked || k.Used >= k.Uses || r.cluster.Now().After(k.Until) {
+			continue
+		}
+		if err := r.cluster.Quorum.Apply(ctx, quorum.RevokeToken(k.ID, admitting.By)); err != nil {
+			r.log.Warn("a token for replacing a former host stays valid: `relevo token revoke` ends that", "node", node, "token", k.ID, "err", err)
+		}
+	}
+}
+
 const allRevoked = "no token that was created so far lets anybody in any more"
 
 // Tokens returns the tokens with their states, the newest first (api.Source).
