@@ -78,7 +78,17 @@
 - name: Wait until the cluster would survive its master
   ansible.builtin.command: relevo status --wait {{ relevo_wait | quote }}
   run_once: true  # noqa run-once
+  register: relevo_survival
   changed_when: false
+  failed_when: false
   when:
     - relevo_require_failover | bool
     - not relevo_outsiders | difference(relevo_reached)
+
+- name: Report a cluster that would not survive its master
+  ansible.builtin.fail:
+    msg: >-
+      After {{ relevo_wait }} the cluster would still not survive its master: `sudo relevo status` on {{ inventory_hostname }} tells why,
+      and `-e relevo_replace=HOST` lets a new host take the place of a dead one.
+  run_once: true  # noqa run-once
+  when: relevo_survival.rc | default(0) != 0

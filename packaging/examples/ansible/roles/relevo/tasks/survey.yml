@@ -89,3 +89,15 @@
 
 - name: Stop after a refusal
   ansible.builtin.import_tasks: all-well.yml
+
+# Without that host, each wait for the cluster could last for all of relevo_wait.
+- name: Refuse to go on without a host
+  ansible.builtin.fail:
+    msg: >-
+      Nothing was changed, because {{ relevo_missing | join(', ') }} did not answer: switch it on;
+      or boot a new host under that name and add `-e relevo_replace={{ relevo_missing | join(',') }}`;
+      or leave it out with `--limit '!{{ relevo_missing | join(',!') }}'`.
+  run_once: true  # noqa run-once
+  vars:
+    relevo_missing: "{{ ansible_play_hosts_all | difference(ansible_play_hosts) | sort }}"
+  when: relevo_missing and relevo_require_failover | bool
