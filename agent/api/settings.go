@@ -13,6 +13,9 @@ type Settings struct {
 	Settings []Setting `json:"settings"`
 }
 
+// InConfig tells in advice where a key is changed. It names no file, since a drop-in may override relevo.yaml.
+const InConfig = "in the configuration (`sudo relevo config show` names the files)"
+
 // Setting is one key of the configuration with the value that counts.
 type Setting struct {
 	Key   string `json:"key"` // such as candidate.vip.port

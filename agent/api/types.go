@@ -119,7 +119,7 @@ type Writes struct {
 }
 
 // SetSynchronous tells how to turn the synchronous copy on.
-const SetSynchronous = "write `replica: {synchronous: true}` under `candidate:` in relevo.yaml, then `sudo systemctl reload relevo`"
+const SetSynchronous = "write `replica: {synchronous: true}` under `candidate:` " + InConfig + ", then `sudo systemctl reload relevo`"
 
 // Failover tells whether a standby could take over now if the master were lost.
 type Failover struct {

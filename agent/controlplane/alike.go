@@ -202,7 +202,7 @@ func fileDifferences(master Facts) (out []Obstacle) {
 			state = "is missing"
 		}
 		out = append(out, Obstacle{Blocks: true, What: fmt.Sprintf("the master's control plane reads %s, which %s here", f.Path, state),
-			Do: "add that path to `identity:` under candidate.control_plane in relevo.yaml on every candidate, and restart relevo there; or copy the file yourself"})
+			Do: "add that path to `identity:` under candidate.control_plane in the configuration (`sudo relevo config show` names the files) on every candidate, and restart relevo there; or copy the file yourself"})
 	}
 	return out
 }

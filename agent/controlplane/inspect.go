@@ -301,11 +301,11 @@ func adviseVIP(own, master string) string {
 	const thenRestart = ", then `sudo systemctl restart relevo`"
 	switch {
 	case ownErr != nil || masterErr != nil:
-		return "write the same section `vip:` under candidate into relevo.yaml on all candidates" + thenRestart
+		return "write the same section `vip:` under candidate in the configuration (`sudo relevo config show` names the files) on all candidates" + thenRestart
 	case ownVIP.Addr() != masterVIP.Addr():
 		return fmt.Sprintf("`sudo relevo vip set %s` gives all hosts that of the master", masterVIP.Addr())
 	}
-	return fmt.Sprintf("on the standby, change `port:` under candidate.vip in /etc/relevo/relevo.yaml to %d%s", masterVIP.Port(), thenRestart)
+	return fmt.Sprintf("on the standby, write `port: %d` under candidate.vip in the configuration (`sudo relevo config show` names the files)%s", masterVIP.Port(), thenRestart)
 }
 
 // Compare returns the differences between this host and the master that would hurt in a failover: in versions,

@@ -60,11 +60,11 @@ func (unitsKind) describe(i *Inspector, execs map[string]systemd.Exec) (d descri
 // unchangedPath is the path mapping for [flags.List.Files] of a program that runs outside a container.
 func unchangedPath(path string) string { return path }
 
-const advisePort = "write that port into api.url and vip.port under candidate in relevo.yaml on every candidate, and restart relevo there"
+const advisePort = "write that port into api.url and vip.port under candidate in the configuration (`sudo relevo config show` names the files) on every candidate, and restart relevo there"
 
 // adviseDatastore returns the advice to make relevo replicate the datastore at path.
 func adviseDatastore(path string) string {
-	return "write `path: " + path + "` under candidate.control_plane.datastore in relevo.yaml, and restart relevo; on a standby that disk must be mounted there, too"
+	return "write `path: " + path + "` under candidate.control_plane.datastore in the configuration (`sudo relevo config show` names the files), and restart relevo; on a standby that disk must be mounted there, too"
 }
 
 // inspect finds nothing: for a control plane of separate systemd units, describe makes all checks.

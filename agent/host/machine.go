@@ -12,6 +12,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"relevo.dev/relevo/agent/api"
 )
 
 // MachineID returns a number, never 0, that distinguishes this machine from one that runs a copy of its SD card. The
@@ -33,7 +35,7 @@ func MachineID(root string, mac net.HardwareAddr) (uint64, error) {
 		fmt.Fprintf(hash, "%s=%s\n", id.what, id.text)
 	}
 	if found == 0 {
-		return 0, errors.New("this machine cannot be told from a copy of its disk: it has no serial number, no UUID and no network address; check `interface` in relevo.yaml")
+		return 0, errors.New("this machine cannot be told from a copy of its disk: it has no serial number, no UUID and no network address; check `interface` " + api.InConfig)
 	}
 	return binary.LittleEndian.Uint64(hash.Sum(nil)) | 1, nil // the lowest bit keeps it from being 0
 }

@@ -173,7 +173,7 @@ func (h *Handler) checkCanBeOnlyVoter(ctx context.Context, plan *api.Plan, state
 		plan.Add(obstacle("vote", inMemory.What, inMemory.Do))
 	} else if !h.cluster.Config.Voter {
 		plan.Add(obstacle("vote", "the configuration of this host does not let it vote",
-			"set `voter: true` in relevo.yaml, then `sudo systemctl restart relevo`"))
+			"set `voter: true` "+api.InConfig+", then `sudo systemctl restart relevo`"))
 	}
 	if slices.Contains(h.trust.CAKeys(), h.cluster.Identity.IssuingCA()) {
 		return

@@ -87,7 +87,7 @@ func (in observations) takeoverFinding(st api.Standby) api.Finding {
 		f.What = "this host could take over with what it has, but does not follow the master: " + st.Why
 		f.Do, _ = readiness.Remedy(st.Reason, st.Why, nil, nil)
 	case st.Never:
-		f.What += ", when a person orders it (`never` in relevo.yaml)"
+		f.What += ", when a person orders it (`never` in the configuration)"
 	}
 	return f
 }

@@ -147,7 +147,7 @@ func describePodFailover(on bool) api.Finding {
 	f := api.Finding{Check: "pod failover", Result: api.FindingOK, What: "pods of a lost host leave the endpoints within seconds, and those without data are replaced"}
 	if !on {
 		f.What = "Kubernetes sends requests to a lost host for about a minute, and replaces its pods after six; to cut both to seconds, " +
-			"on each candidate write `pod_failover: true` under `candidate:` in relevo.yaml, then `sudo systemctl reload relevo`"
+			"on each candidate write `pod_failover: true` under `candidate:` " + api.InConfig + ", then `sudo systemctl reload relevo`"
 	}
 	return f
 }

@@ -170,7 +170,7 @@ func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, tol
 		newest := cmp.Or(newestCopy(s.Standbys), &s.Standbys[0]).Node
 		return api.CodeNoFailoverByHand, newest, "`sudo relevo failover " + newest + " --force` promotes it by hand"
 	}
-	return api.CodeNoFailoverNever, s.Standbys[0].Node, "take `never` out of relevo.yaml on " + s.Standbys[0].Node + ", or add a candidate with `sudo relevo token create`"
+	return api.CodeNoFailoverNever, s.Standbys[0].Node, "on " + s.Standbys[0].Node + ", remove `never` " + api.InConfig + ", or add a candidate with `sudo relevo token create`"
 }
 
 // lastVotersAdvice returns what to do so that a majority of the voters is left without the master.

@@ -50,7 +50,7 @@ func (in observations) manualProblems(s api.Status, told func(node string) bool)
 	case ready >= 0 && in.answers[s.Standbys[ready].Node].LacksCAKey:
 		node := s.Standbys[ready].Node
 		out.critical(api.CodeNoFailoverKey, about{Node: node}, "a manual failover would not work now", node+" does not have the CA's key",
-			"wait some seconds; if this stays, set `voter: true` in relevo.yaml on "+node+", then `sudo systemctl restart relevo`")
+			"wait some seconds; if this stays, set `voter: true` "+api.InConfig+" on "+node+", then `sudo systemctl restart relevo`")
 	default:
 		code, node, do := in.failoverAdvice(s, nil, told)
 		out.critical(code, about{Node: node}, "a manual failover would not work now", "no standby can be promoted", do)

@@ -137,7 +137,7 @@ func (in observations) apiProblem(s api.Status) *api.Problem {
 		return criticalProblem(api.CodeAPIUnchecked, about{Node: m.Node},
 			"it is not known whether the API of the master "+m.Node+" works",
 			m.API+"; that stops nothing",
-			"correct that, or candidate.control_plane.api in relevo.yaml: `sudo relevo config show` on "+m.Node+" has the settings")
+			"correct that, or candidate.control_plane.api in the configuration: `sudo relevo config show` on "+m.Node+" has the settings")
 	case m.HasAPIFault():
 		return criticalProblem(api.CodeAPIDown, about{Node: m.Node}, "the API of the master "+m.Node+" does not work", m.API, in.controlPlaneAdvice(m.Node))
 	}

@@ -87,7 +87,7 @@ func (f faults) problems() []api.Problem {
 		out.warn(api.CodeMetrics, about{},
 			"the metrics page is not served",
 			f.http.Error(),
-			"correct `http.listen` in relevo.yaml, then `sudo systemctl restart relevo`")
+			"correct `http.listen` "+api.InConfig+", then `sudo systemctl restart relevo`")
 	}
 	for _, p := range f.unannounced {
 		out.warn(api.CodeUnannounced, about{Name: p.Name},
@@ -99,7 +99,7 @@ func (f faults) problems() []api.Problem {
 		out.warn(api.CodeConditionsUnwritten, about{},
 			"this host's conditions are not written to Kubernetes",
 			f.node,
-			"check the section `kubernetes` of relevo.yaml, and its token: `sudo relevo config check`")
+			"check the section `kubernetes` of the configuration, and its token: `sudo relevo config check`")
 	}
 	return out
 }

@@ -95,7 +95,7 @@ func (in observations) soleVoterProblem(out *problemList, s api.Status) {
 	}
 	do := "wait some seconds: the vote moves to the master. If this stays, upgrade relevo on " + voter
 	if m, _ := in.member(master.Node); m.Tags[cluster.TagVoter] == "" {
-		do = "on " + master.Node + ": set `voter: true` in relevo.yaml, then `sudo systemctl restart relevo`"
+		do = "on " + master.Node + ": set `voter: true` " + api.InConfig + ", then `sudo systemctl restart relevo`"
 	}
 	out.warn(api.CodeVoteElsewhere, about{Node: master.Node, Other: voter},
 		"the master "+master.Node+" stops if "+voter+" fails",

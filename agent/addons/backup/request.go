@@ -66,7 +66,7 @@ func (k *Keeper) begin(applications bool) (api.Done, error) {
 	return api.Done{Backup: &request, Text: fmt.Sprintf("%s begins a backup into %s; `relevo backup list` shows it when it is written", k.node, folder)}, nil
 }
 
-var errNoFolder = errors.New("it has no backup.folder in its relevo.yaml")
+var errNoFolder = errors.New("it has no backup.folder in its configuration")
 
 // concluded returns a request with the result of its job. wantsData means that the backup is meant to have the data of
 // applications. jobErr is the job's own error, which an exit code for a failed test or for missing data causes too.

@@ -169,7 +169,7 @@ func (k *Keeper) forget(ctx context.Context, _ api.Order, d api.Done) (api.Done,
 	}
 	for _, w := range all.Writers {
 		if isScheduled(&w) {
-			return d, fmt.Errorf("%s still writes backups, so nothing was changed: to end them, set `backup.every: off` in its relevo.yaml, and type `sudo systemctl reload relevo` there", w.Node)
+			return d, fmt.Errorf("%s still writes backups, so nothing was changed: to end them, set `backup.every: off` "+api.InConfig+", and type `sudo systemctl reload relevo` there", w.Node)
 		}
 	}
 	w := all.Missing

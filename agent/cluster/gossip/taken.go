@@ -18,6 +18,6 @@ func portAdvice(err error, port int) string {
 	if port == usualPort {
 		who = "another program has the port: MetalLB's speaker and Docker swarm use it, too"
 	}
-	return fmt.Sprintf("; %s. `sudo ss -tulpn sport = :%d` names it. To give way, write a free port such as `port: %d` under `gossip:` in /etc/relevo/relevo.yaml, "+
+	return fmt.Sprintf("; %s. `sudo ss -tulpn sport = :%d` names it. To give way, write a free port such as `port: %d` under `gossip:` in the configuration (`sudo relevo config show` names the files), "+
 		"open it for tcp and udp in the firewall, and run `sudo systemctl restart relevo`; the other hosts may keep theirs", who, port, other)
 }

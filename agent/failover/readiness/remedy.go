@@ -1,6 +1,7 @@
 package readiness
 
 import (
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/health"
@@ -14,8 +15,8 @@ var remedies = []struct {
 	do     string
 }{
 	{lease.ReasonIdentityOutside, false, "if the hosts run different releases of relevo, finish the upgrade; else make `identity:` " +
-		"under candidate.control_plane in /etc/relevo/relevo.yaml the same as on the master, then `sudo systemctl restart relevo`"},
-	{lease.ReasonIdentityLink, false, "add that path to `identity:` under candidate.control_plane in relevo.yaml on every candidate, " +
+		"under candidate.control_plane the same as on the master, " + api.InConfig + ", then `sudo systemctl restart relevo`"},
+	{lease.ReasonIdentityLink, false, "add that path to `identity:` under candidate.control_plane " + api.InConfig + " on every candidate, " +
 		"then `sudo systemctl restart relevo`"},
 	{lease.ReasonIdentityMissing, false, "put these files back on the master: they are copied within seconds"},
 	{lease.ReasonDiskFailed, false, "repair or replace its disk: `relevo status` has the steps"},

@@ -166,7 +166,7 @@ func judgeVIP(ctx context.Context, n detect.Network, vip netip.Addr, here bool, 
 		return api.Finding{
 			Check:  check,
 			Result: api.FindingWrong,
-			What:   fmt.Sprintf("relevo.yaml has %s on this host, but the master %s has %s", vip, st.Master.Node, st.VIP.Address),
+			What:   fmt.Sprintf("the configuration has %s on this host, but the master %s has %s", vip, st.Master.Node, st.VIP.Address),
 			Do:     "`sudo relevo vip set " + st.VIP.Address + "` gives all hosts that of the master",
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/kubeadm"
 	"relevo.dev/relevo/agent/host"
@@ -105,7 +106,7 @@ func loadKubeAdmin(cfg *config.Config, read kubeconfig.Reader) (KubeAdmin, error
 	}
 	if candidate.VIP == nil {
 		return KubeAdmin{}, errors.New("there is no virtual IP, so no address leads to every master: " +
-			"set candidate.vip in relevo.yaml on all candidates")
+			"set candidate.vip " + api.InConfig + " on all candidates")
 	}
 	plane := candidate.ControlPlane
 	admin := KubeAdmin{Scheme: "https", At: netip.AddrPortFrom(candidate.VIP.Address.Addr(), uint16(candidate.VIP.Port))}

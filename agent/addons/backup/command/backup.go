@@ -25,7 +25,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup [FOLDER]",
 		Short: "Create, list, verify and open backups",
-		Long: "Write a backup of the cluster into FOLDER (default: backup.folder of relevo.yaml), on any\n" +
+		Long: "Write a backup of the cluster into FOLDER (default: backup.folder), on any\n" +
 			"member. It is one file with the datastore, the keys and the settings, taken from a standby\n" +
 			"if there is one. The file is verified, and a restore is tested in a sandbox.\n" +
 			"Then the command offers to schedule a nightly backup.\n\n" +

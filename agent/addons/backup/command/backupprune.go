@@ -15,7 +15,7 @@ func newBackupPruneCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "prune [FOLDER]",
 		Short: "Show why each backup is kept, and delete the surplus ones",
-		Long: "Apply backup.keep of relevo.yaml to FOLDER (default: backup.folder), as each scheduled\n" +
+		Long: "Apply backup.keep to FOLDER (default: backup.folder), as each scheduled\n" +
 			"backup does. The command shows its plan and asks. It deletes only scheduled backups that\n" +
 			"this host wrote and that still have their checksums. It also works on a full disk.",
 		Args: cobra.MaximumNArgs(1),

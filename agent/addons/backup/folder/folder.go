@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/addons/backup/retention"
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/health/storage"
@@ -128,7 +129,7 @@ var ErrBusy = errors.New("another backup is being written")
 // Close unlocks the directory.
 func (f *Folder) Close() error { return f.lock.Close() }
 
-const makeRoom = "make room there, or lower backup.keep in relevo.yaml and type `sudo relevo backup prune`; with --dry-run it shows why each backup is kept"
+const makeRoom = "make room there, or lower backup.keep " + api.InConfig + " and type `sudo relevo backup prune`; with --dry-run it shows why each backup is kept"
 
 // explain adds the remedy to an error of the disk.
 func explain(err error) error {

@@ -107,7 +107,7 @@ func AdviseKeys(err error, m archive.Manifest) error {
 			err, m.At.UTC().Format(time.DateTime))
 	}
 	if err != nil {
-		return fmt.Errorf("%w; check the disk, and that candidate.control_plane in relevo.yaml has the paths of %s in the backup, which tar extracts", err, archive.ConfigFile)
+		return fmt.Errorf("%w; check the disk, and that candidate.control_plane in the configuration has the paths of %s in the backup, which tar extracts", err, archive.ConfigFile)
 	}
 	return nil
 }

@@ -153,7 +153,7 @@ func (d *Draft) checkAutoFailover(ctx context.Context) error {
 			lease.VolumeVoters, len(voters))
 	}
 	if !d.Hosts.PodFailoverEnabled() {
-		d.Refuse("automatic failover needs candidate.pod_failover, which finds lost hosts: switch it on in relevo.yaml of the candidates")
+		d.Refuse("automatic failover needs candidate.pod_failover, which finds lost hosts: switch it on, on each candidate, " + api.InConfig)
 	}
 	hosts, err := d.Survey(ctx, record, steps.Args{ProbeFence: true})
 	if err != nil {

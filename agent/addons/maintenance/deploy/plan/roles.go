@@ -113,7 +113,7 @@ func (d *Draft) findMaster() {
 	case m.noNode() != "" || !m.Candidate && m.noServer(nil, netip.Addr{}) != "":
 		d.refuse("%s cannot be the master: %s", m.Node, cmp.Or(m.noNode(), m.noServer(nil, netip.Addr{})))
 	case m.Candidate && !m.VIP.IsValid():
-		d.refuse("%s has no virtual IP, so agents would not find the next master: set candidate.vip in its relevo.yaml", m.Node)
+		d.refuse("%s has no virtual IP, so agents would not find the next master: set candidate.vip "+api.InConfig, m.Node)
 	case !m.Server && !m.Candidate && m.foreign(nil, netip.Addr{}) != "":
 		d.refuse("%s cannot be the master: %s", m.Node, m.foreign(nil, netip.Addr{}))
 	case len(asked) > 0 && asked[0] != m:

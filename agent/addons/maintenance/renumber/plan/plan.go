@@ -205,7 +205,7 @@ func (c Cluster) obstacle(h Host, first *Host) string {
 	case h.SkipReason != "": // it could take over at the old address
 		return h.SkipReason
 	case !h.VIP.IsValid():
-		return "no virtual IP is configured: add `vip:` under candidate in /etc/relevo/relevo.yaml, and restart relevo there"
+		return "no virtual IP is configured: add `vip:` under candidate " + api.InConfig + ", and restart relevo there"
 	case h.Inside != first.Inside:
 		return fmt.Sprintf("the host is in %s, and %s in %s: reboot the one that has kept its old address", h.Network, first.Node, first.Network)
 	}

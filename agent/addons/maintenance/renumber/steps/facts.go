@@ -61,10 +61,10 @@ func (t *task) k3sNode(ctx context.Context, found detect.Found) string {
 // fixedAddresses warns of settings that keep the agents apart in another network.
 func (t *task) fixedAddresses() (warnings []string) {
 	if t.Config.Advertise.IsValid() {
-		warnings = append(warnings, "relevo.yaml has `advertise`, so the agent does not start once that address is gone: remove the key, or correct it then")
+		warnings = append(warnings, "the configuration has `advertise`, so the agent does not start once that address is gone: remove the key, or correct it then")
 	}
 	if t.Config.MDNS.Backend == config.BackendOff {
-		warnings = append(warnings, "mDNS is off, so the agent needs the new address of another member under `join` in relevo.yaml")
+		warnings = append(warnings, "mDNS is off, so the agent needs the new address of another member under `join` in its configuration")
 	}
 	return warnings
 }

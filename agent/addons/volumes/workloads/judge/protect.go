@@ -287,7 +287,7 @@ func (x *index) whyNoFailover() string {
 	case len(o.Voting) < o.Voters:
 		return "automatic failover can be switched on only while all voters answer"
 	case o.Disabled:
-		return "automatic failover needs candidate.pod_failover in relevo.yaml"
+		return "automatic failover needs candidate.pod_failover in the configuration"
 	}
 	return ""
 }
