@@ -176,3 +176,21 @@ func TestPending(t *testing.T) {
 		t.Error("a new rehearsal would look like a change of the files")
 	}
 }
+
+func TestInDropIns(t *testing.T) {
+	for dropIn, want := range map[string]string{
+		"voter: true":          "",
+		"candidate: no":        "candidate=false",
+		"candidate: {vip: no}": "candidate= candidate.vip=false",
+		"candidate: {vip: {address: 10.0.0.9/24}}": "candidate= candidate.vip= candidate.vip.address=10.0.0.9/24",
+	} {
+		files, err := ReadFiles(install(t, k3sHost, "a.yaml", dropIn))
+		var got []string
+		for _, s := range files.InDropIns("candidate", "candidate.vip", "candidate.vip.address") {
+			got = append(got, s.Key+"="+s.Value.(string))
+		}
+		if err != nil || strings.Join(got, " ") != want {
+			t.Errorf("%s: %q, %v", dropIn, got, err)
+		}
+	}
+}

@@ -137,8 +137,10 @@ type Facts struct {
 
 	Candidate bool         `json:"candidate,omitempty"`
 	VIP       netip.Prefix `json:"vip,omitzero"`
-	Marker    *Marker      `json:"marker,omitempty"`
-	API       *APIFacts    `json:"api,omitempty"` // only where the server runs
+	// DropIns has those of [EditedKeys] that the drop-ins of relevo's configuration set.
+	DropIns []api.Setting `json:"drop_ins,omitempty"`
+	Marker  *Marker       `json:"marker,omitempty"`
+	API     *APIFacts     `json:"api,omitempty"` // only where the server runs
 }
 
 // APIFacts is what the server of a board tells.

@@ -69,6 +69,8 @@ func (b *Board) noServer(master *Board, vip netip.Addr) string {
 	switch {
 	case b.Memory < serverMemory:
 		return fmt.Sprintf("it has %s of memory, and a server needs 1 GB", memory(b.Memory))
+	case b.declinesCandidacy() != "":
+		return b.declinesCandidacy()
 	case b.NoServer != "":
 		return b.NoServer
 	case slices.Contains(b.Ports, 6443) && !b.Server:

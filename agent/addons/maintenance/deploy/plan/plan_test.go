@@ -65,6 +65,10 @@ func master(b *Board) {
 	b.Server, b.Marker.Role, b.API = true, api.RoleMaster, &APIFacts{Advertised: []netip.Addr{vip.Addr()}, Spread: SpreadFacts{Chosen: true, On: true}, Nodes: []string{"pi1", "pi9"}}
 }
 
+func dropIn(key, value string) func(*Board) {
+	return func(b *Board) { b.DropIns = []api.Setting{{Key: key, Value: value, File: "a.yaml", Line: 2}} }
+}
+
 func half(b *Board) { b.Marker.Whole = false }
 
 func clusterOf(boards ...Board) Cluster {
@@ -164,16 +168,22 @@ func TestRoles(t *testing.T) {
 			b.Marker = &Marker{Role: api.RoleMaster, Version: "v1.35.0+k3s1", VIP: netip.MustParseAddr("192.168.1.77")}
 		})),
 			roles: "pi3=master pi1=standby pi2=standby", says: "v1.35.0+k3s1 192.168.1.77"},
-		"a version that was resolved": {boards: third(func(b *Board) { b.Stored = "v1.35.0+k3s1" }), roles: all, says: "v1.35.0+k3s1"},
-		"an earlier choice":           {boards: joins(func(b *Board) { b.Marker = &Marker{Role: api.RoleVoter, Chosen: true, Whole: true} }), roles: voter3},
-		"flags":                       {boards: append(third(), pi(4)), spec: api.DeploySpec{Master: "PI3.local", Standbys: []string{"pi4"}, Voters: []string{"pi1"}}, roles: "pi3=master pi4=standby pi2=worker pi1=voter"},
-		"no such board":               {boards: third(), spec: api.DeploySpec{Workers: []string{"pi7"}}, says: `"pi7" is no member`},
-		"two roles":                   {boards: third(), spec: api.DeploySpec{Master: "pi1", Workers: []string{"pi1"}}, says: "give it one role"},
-		"a standby that cannot":       {boards: third(zero), spec: api.DeploySpec{Standbys: []string{"pi3"}}, says: "pi3 cannot be a standby"},
-		"another master":              {boards: joins(), spec: api.DeploySpec{Master: "pi2"}, says: "pi1 is the master already"},
-		"no step back":                {boards: joins(), spec: api.DeploySpec{Workers: []string{"pi2"}}, says: "takes nothing away"},
-		"no upgrade":                  {boards: joins(), spec: api.DeploySpec{Version: "1.37.0"}, says: "upgrades nothing"},
-		"another address":             {boards: joins(), spec: api.DeploySpec{VIP: "192.168.1.9"}, says: "leave --vip out"},
+		"a version that was resolved":    {boards: third(func(b *Board) { b.Stored = "v1.35.0+k3s1" }), roles: all, says: "v1.35.0+k3s1"},
+		"an earlier choice":              {boards: joins(func(b *Board) { b.Marker = &Marker{Role: api.RoleVoter, Chosen: true, Whole: true} }), roles: voter3},
+		"flags":                          {boards: append(third(), pi(4)), spec: api.DeploySpec{Master: "PI3.local", Standbys: []string{"pi4"}, Voters: []string{"pi1"}}, roles: "pi3=master pi4=standby pi2=worker pi1=voter"},
+		"no such board":                  {boards: third(), spec: api.DeploySpec{Workers: []string{"pi7"}}, says: `"pi7" is no member`},
+		"two roles":                      {boards: third(), spec: api.DeploySpec{Master: "pi1", Workers: []string{"pi1"}}, says: "give it one role"},
+		"a standby that cannot":          {boards: third(zero), spec: api.DeploySpec{Standbys: []string{"pi3"}}, says: "pi3 cannot be a standby"},
+		"another master":                 {boards: joins(), spec: api.DeploySpec{Master: "pi2"}, says: "pi1 is the master already"},
+		"no step back":                   {boards: joins(), spec: api.DeploySpec{Workers: []string{"pi2"}}, says: "takes nothing away"},
+		"a drop-in declines":             {boards: joins(dropIn("candidate", "false")), roles: worker3, says: "`candidate: false` in a.yaml:2"},
+		"a drop-in against a flag":       {boards: joins(dropIn("candidate", "false")), spec: api.DeploySpec{Standbys: []string{"pi3"}}, says: "a.yaml:2"},
+		"a drop-in with another address": {boards: joins(dropIn("candidate.vip.address", "192.168.1.9/24")), says: "a.yaml:2 on pi3 sets candidate.vip.address"},
+		"a drop-in with the address":     {boards: joins(dropIn("candidate.vip.address", vip.String())), roles: all},
+		"a drop-in without an address":   {boards: joins(dropIn("candidate.vip", "false")), says: "needs the virtual IP"},
+		"a drop-in with another Node":    {boards: joins(dropIn("kubernetes.node", "other")), says: "the name of its Node, pi3"},
+		"no upgrade":                     {boards: joins(), spec: api.DeploySpec{Version: "1.37.0"}, says: "upgrades nothing"},
+		"another address":                {boards: joins(), spec: api.DeploySpec{VIP: "192.168.1.9"}, says: "leave --vip out"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			j := complete(Cast(clusterOf(c.boards...), c.spec))
@@ -285,6 +295,7 @@ func TestUndo(t *testing.T) {
 		"an application":      {[]Board{pi(1, master), pi(2, worker, func(b *Board) { b.Apps = []string{"wiki"} })}, "pi2:resign,uninstall,delete-node,forget", "the application wiki stops"},
 		"the last standby":    {[]Board{pi(1, master), pi(2, standby)}, "pi2:resign,uninstall,delete-node,forget", "no standby is left"},
 		"k3s was there":       {[]Board{pi(1, master), pi(2, standby, byHand, photos)}, "pi2:resign,forget", "stays [] [its replica of the cluster's data and keys]"},
+		"a drop-in":           {[]Board{pi(1, master), pi(2, standby, dropIn("candidate.control_plane.kind", "k3s"))}, "", "stays a candidate"},
 		"nothing was added":   {[]Board{pi(1, master), pi(2, agent)}, "", "nothing to take back"},
 		"the master":          {[]Board{pi(2, worker), pi(1, master)}, "", "pi1 is the master"},
 		"and a silent board":  {[]Board{pi(2, off), pi(1, master)}, "", "pi1 is the master"},

@@ -94,6 +94,9 @@ func (d *Draft) Job(files Release, vip netip.Prefix) api.Job {
 		j.Version = release.Version(d.version)
 	}
 	j.PodNetwork, j.ServiceNetwork = d.pods.String(), d.services.String()
+	for _, b := range d.where(func(b *Board) bool { return d.serves(b) && !b.Candidate }) {
+		j.Obstacles = append(j.Obstacles, b.contradictions(vip)...)
+	}
 	d.addSteps(j, vip)
 	d.describe(j, files)
 	return j.Seal()

@@ -73,6 +73,8 @@ func noUndo(c Cluster, b *Board, rest []Board) string {
 		return b.Node + " cannot be taken back: " + b.Absent + "; if it is gone for good, `sudo relevo remove " + b.Node + "`"
 	case !wasDeployed(b):
 		return nothingToUndo(b)
+	case m.Candidate && b.Candidate && b.staysCandidate() != "":
+		return b.staysCandidate()
 	case m.Undoing:
 		return ""
 	case b.Other != "" || master != nil && b.CA != "" && master.CA != "" && b.CA != master.CA:

@@ -53,6 +53,11 @@ func (t *task) facts(ctx context.Context) (f plan.Facts, err error) {
 }
 
 func (t *task) describeHost(f *plan.Facts) error {
+	files, err := config.WithDropIns(config.File{}, t.Root+config.DefaultPath)
+	if err != nil {
+		return err
+	}
+	f.DropIns = files.InDropIns(plan.EditedKeys...)
 	f.Machine = health.Machine()
 	f.Boot = t.BootID()
 	f.Free = release.Free(f.DataDir)
