@@ -173,7 +173,11 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 		j.k3s.master = p.told.K3s
 	}
 	if err := j.k3s.propose(found, p.vip(found), host.SurveyNetwork); err != nil {
-		return fmt.Errorf("this host has not joined yet: %w", err)
+		state := "the members have reserved the name " + node + " for this host, which has no new keys or settings yet: the same command with the same token goes on"
+		if j.Leave {
+			state = "any old cluster is left; " + state
+		}
+		return fmt.Errorf("this host has not joined yet: %w", Unfinished(err, state))
 	}
 	p.port = portOfMembers(in.Peers)
 	p.ttl = in.LeaseTTL
@@ -206,7 +210,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 		s := p.awaitAgent(ctx, out)
 		restart := func(ctx context.Context) error { return systemctl(ctx, "restart", kubeadm.KubeletUnit) }
 		if err := j.FollowVIP(ctx, kubeadm.Dir, s, restart); err != nil {
-			return fmt.Errorf("this host is a member now, and its kubelet was left as it is: %w", err)
+			return Unfinished(err, "this host is a member now, and its agent runs; its kubelet was left as it is, and the command above moves it")
 		}
 		fmt.Fprint(out, p.nextSteps(true))
 		return nil

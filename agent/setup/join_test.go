@@ -1,9 +1,11 @@
 package setup
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -12,6 +14,7 @@ import (
 
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/controlplane/detect"
 	"relevo.dev/relevo/agent/util/durable"
 )
 
@@ -149,5 +152,30 @@ func TestJoinAsksListedHosts(t *testing.T) {
 	}
 	if out := b.must("", "join", "--no-start", "--wait", "10ms", token.String()); !strings.Contains(out, "now n2 in the cluster home") {
 		t.Error(out)
+	}
+}
+
+// TestJoinInterrupted: the question about k3s needs the master's settings, so it comes after the members have accepted
+// the token.
+func TestJoinInterrupted(t *testing.T) {
+	a, b := newBox(t), newBox(t)
+	a.must("", "init", "--cluster", "home", "--node", "n1")
+	var tok peer.Token
+	j := NewJoin()
+	j.Address = []string{a.member(t, &tok)}
+	j.Node = "n2"
+	j.NoStart = true
+	j.Dialogue = Dialogue{In: bufio.NewReader(strings.NewReader("")), Out: io.Discard}
+	root, found := k3sBoard(t, "tls-san: [192.168.1.250]\n")
+	j.k3s.root = root
+	j.look = func(context.Context) detect.Found { return found }
+	paths := Paths{Config: b.path("etc/relevo.yaml"), PKI: b.path("etc/pki"), Gossip: b.path("etc/gossip.key"), Data: b.path("lib")}
+	const section = "candidate: {control_plane: {kind: k3s}, vip: {address: 192.168.1.250/24, port: 6443}}"
+	if err := errors.Join(os.MkdirAll(b.path("etc/relevo.d"), 0o700), os.WriteFile(b.path("etc/relevo.d/a.yaml"), []byte(section), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	_, err := j.Run(t.Context(), paths, []string{tok.String()}, nil)
+	if !errors.Is(err, ErrNoAnswer) || !strings.Contains(err.Error(), "reserved the name n2") || b.has("etc/relevo.yaml") || !b.has("etc/pki/join.key") {
+		t.Error(err)
 	}
 }

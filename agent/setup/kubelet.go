@@ -26,7 +26,7 @@ func (e Dialogue) FollowVIP(ctx context.Context, dir string, s api.Status, resta
 		err = e.moveKubelet(ctx, k, restart)
 	}
 	if err != nil {
-		e.Say("The kubelet was not moved to the virtual IP: %s.\nAfter `sudo relevo kubernetes endpoint move` on the master, run this here:\n\n  %s\n", sanitize.Printable(err.Error()), endpoint.KubeletCommand(want))
+		e.Say("The kubelet was not moved to the virtual IP: %s.\nAfter `sudo relevo kubernetes endpoint move` on the master, run this here:\n\n  %s\n", sanitize.Printable(Unfinished(err, "nothing was changed there").Error()), endpoint.KubeletCommand(want))
 	}
 	if errors.Is(err, ErrNoAnswer) {
 		return err

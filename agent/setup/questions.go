@@ -14,6 +14,15 @@ import (
 // ErrNoAnswer means that Ctrl-C, a signal or the end of the input has cut a question short. The command has to end.
 var ErrNoAnswer = errors.New("no answer")
 
+// Unfinished is for a question that comes after a change. If err is [ErrNoAnswer], it says what is done and what is
+// not, in the place of the advice to run the command again. Any other error stays as it is.
+func Unfinished(err error, state string) error {
+	if errors.Is(err, ErrNoAnswer) {
+		return fmt.Errorf("%w: %s", ErrNoAnswer, state)
+	}
+	return err
+}
+
 // ask prints a question and returns the first answer that check accepts. An empty answer means
 // the proposal, and so does in == nil: there is no terminal to ask on.
 func ask(in *bufio.Reader, out io.Writer, text, proposal string, check func(string) error) (string, error) {

@@ -150,11 +150,11 @@ func offerEndpoint(ctx context.Context, a *App, initializer *setup.Init, agentRu
 		dialogue := setup.Dialogue{In: initializer.In, Yes: initializer.Yes, Out: initializer.Out}
 		_, err = endpointMover{dialogue}.move(ctx, a, migration)
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, setup.ErrNoAnswer) {
 		initializer.Say("Kubernetes does not use the virtual IP yet: %s.\n"+
 			"Until it does, no standby can take over: `sudo relevo kubernetes endpoint move` goes on.\n", sanitize.Printable(err.Error()))
 	}
-	return endAtQuestion(err)
+	return endAtQuestion(err, "no standby can take over until `sudo relevo kubernetes endpoint move` has moved Kubernetes to the virtual IP")
 }
 
 // countPendingSteps returns how many steps of the move are not done yet.

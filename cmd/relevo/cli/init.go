@@ -81,11 +81,12 @@ func runInit(ctx context.Context, a *App, initializer *setup.Init) error {
 }
 
 // endAtQuestion returns the error that ends `relevo init` if err is that of an unanswered question, and otherwise nil.
-func endAtQuestion(err error) error {
+// undone says what the question was about.
+func endAtQuestion(err error, undone string) error {
 	if !errors.Is(err, setup.ErrNoAnswer) {
 		return nil
 	}
-	return errors.New("the cluster was created, and the last question got no answer: `sudo relevo token create` lets other hosts join")
+	return setup.Unfinished(err, "the cluster was created, and its agent runs; "+undone+"; `sudo relevo token create` lets other hosts join")
 }
 
 // Welcome prints the status of the new cluster, and the command with which other hosts join.

@@ -65,7 +65,7 @@ func OfferKubeconfig(ctx context.Context, a *App, initializer *setup.Init) error
 	if err != nil && !errors.Is(err, setup.ErrNoAnswer) {
 		initializer.Say("%s.\n", sanitize.PrintableLines(err.Error()))
 	}
-	return endAtQuestion(err)
+	return endAtQuestion(err, "that kubeconfig is unchanged, and `"+repairCommand+"` points it at the virtual IP")
 }
 
 // AwaitVIPCertificate waits up to a minute until the API server's certificate covers the virtual IP: k3s serves its old

@@ -38,7 +38,7 @@ func OfferNightly(ctx context.Context, d setup.Dialogue, path string, conf, pres
 		return nil
 	}
 	if agreed, err := d.Agreed(question); err != nil || !agreed {
-		return err
+		return setup.Unfinished(err, "the backup is written, and the schedule is unchanged: the same command with --nightly changes it")
 	}
 	if err := setBackupFolder(path, conf); errors.Is(err, config.ErrOverridden) {
 		return fmt.Errorf("the backup is written, but not scheduled: %w", err)

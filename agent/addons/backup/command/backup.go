@@ -17,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/addons/backup/job"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/setup"
 	"relevo.dev/relevo/cmd/relevo/cli"
 )
 
@@ -120,7 +121,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 				stored, err = handOverKey(cmd.Context(), a, d, key)
 			}
 			if err != nil {
-				return result, err
+				return result, setup.Unfinished(err, "the backup is written, and the schedule is unchanged. "+storeAdvice)
 			}
 		}
 		if (w.Scheduled && !nightly) || same {

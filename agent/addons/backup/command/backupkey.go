@@ -23,6 +23,8 @@ import (
 
 const confirmAdvice = "`sudo relevo backup key --confirm FILE` then tells relevo that you have it; - in place of FILE reads the standard input."
 
+const storeAdvice = "This host keeps the key, and you have to store it elsewhere too. " + confirmAdvice
+
 func newBackupKeyCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "key",
@@ -96,7 +98,7 @@ func showKey(ctx context.Context, a *cli.App, d setup.Dialogue) (cli.Result, err
 	if !a.ForScript() {
 		_, err = handOverKey(ctx, a, d, key)
 	}
-	return result, err
+	return result, setup.Unfinished(err, "the key is not confirmed. "+storeAdvice)
 }
 
 // handOverKey prints this host's key. At a terminal it asks for the owner's copy, and reports whether it got that.
