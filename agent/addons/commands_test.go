@@ -217,3 +217,16 @@ func TestRepeatedCommands(t *testing.T) {
 		}
 	})
 }
+
+func TestRepeatedDomainAccept(t *testing.T) {
+	alone(t, func(t *testing.T, w *testcluster.World, home *testcluster.Host) {
+		school := newDomain(w, "school", 1, "vs1")[0]
+		admin := api.AccessRequest{Name: "ann", Role: api.Admin, Seconds: 86400}
+		c := console{t, testcluster.AccessClient(t, w, home.Name, admin, home.Name), t.TempDir()}
+		line := "domain accept " + inviteDomain(school, "").Domain.Line
+		c.wantChanged(line, true)
+		c.wantChanged(line, false)
+		time.Sleep(2 * time.Minute) // The invitation expires.
+		c.wantChanged(line, false)
+	})
+}

@@ -44,7 +44,11 @@ func TestEndpointMove(t *testing.T) {
 			}
 			k.AddToList("/api/v1/configmaps", "kube-system", "cilium-config", k.Own())
 			before := k.Read("admin.conf")
-			_, err = e.move(t.Context(), &App{Env: func(string) string { return "" }, Now: func() time.Time { return now }}, m)
+			a := &App{Env: func(string) string { return "" }, Now: func() time.Time { return now }}
+			changed, err := e.move(t.Context(), a, m)
+			if changed != c.moved {
+				t.Errorf("changed: %v", changed)
+			}
 			if (err != nil) != (c.fails != "") || err != nil && !strings.Contains(err.Error(), c.fails) {
 				t.Fatal(err)
 			}
@@ -53,6 +57,13 @@ func TestEndpointMove(t *testing.T) {
 			}
 			if !c.moved {
 				return
+			}
+			again, err := endpoint.Open(t.Context(), endpoint.Config{Dir: k.Dir, Record: filepath.Join(k.Dir, "record"), VIP: k.VIP})
+			noError(t, err)
+			defer again.Close()
+			moved := k.Read("admin.conf") + k.Read("record")
+			if changed, err := e.move(t.Context(), a, again); err != nil || changed || k.Read("admin.conf")+k.Read("record") != moved {
+				t.Errorf("a second move: %v, %v\n%s", changed, err, &out)
 			}
 			if changed, err := e.restore(t.Context(), m, false); err != nil || !changed || k.Read("admin.conf") != before {
 				t.Errorf("%v\n%s", err, &out)

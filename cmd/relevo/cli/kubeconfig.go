@@ -46,7 +46,7 @@ func newKubernetesConfigCommand(a *App) *cobra.Command {
 			return Result{}, err
 		}
 		if *mend {
-			return runRepair(cmd.Context(), a, cfg, admin)
+			return runRepair(cmd.Context(), a, cfg, admin, kubeconfig.Owners(a.Env("SUDO_USER")))
 		}
 		text, err := admin.Kubeconfig(cfg.Cluster)
 		if err == nil && !a.ForScript() {

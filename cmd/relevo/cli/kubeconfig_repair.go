@@ -82,8 +82,8 @@ func AwaitVIPCertificate(ctx context.Context, configPath string) {
 	_ = wait.Retry(ctx, time.Minute, func() error { return verifyVIPCertificate(ctx, admin.server(), admin) })
 }
 
-// runRepair carries out `relevo kubernetes config --mend`.
-func runRepair(ctx context.Context, a *App, cfg *config.Config, admin KubeAdmin) (result Result, err error) {
+// runRepair carries out `relevo kubernetes config --mend` for users.
+func runRepair(ctx context.Context, a *App, cfg *config.Config, admin KubeAdmin, users []kubeconfig.Owner) (result Result, err error) {
 	if err := verifyVIPCertificate(ctx, admin.server(), admin); err != nil {
 		return result, fmt.Errorf("nothing was changed, since kubectl could not use the virtual IP: %w; "+
 			"`sudo relevo doctor` on the master tells what to do", err)
@@ -92,7 +92,10 @@ func runRepair(ctx context.Context, a *App, cfg *config.Config, admin KubeAdmin)
 		result.Changed = true // It is asked only about a file that has to change.
 		return true, nil
 	}}
-	err = repairer.repairAll(kubeconfig.Owners(a.Env("SUDO_USER")), cfg.Candidate.ControlPlane.Kind)
+	err = repairer.repairAll(users, cfg.Candidate.ControlPlane.Kind)
+	if err == nil && !result.Changed {
+		a.SayUnchanged()
+	}
 	return result, err
 }
 

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/kube/kubeconfig"
@@ -143,6 +144,22 @@ unknown: stays
 	fi, err := os.Stat(file)
 	if _, lerr := os.Readlink(link); string(kept) != old || err != nil || fi.Mode().Perm() != 0o640 || lerr != nil {
 		t.Errorf("the copy is %q, the file %v (%v; want the mode 0640), the link: %v", kept, fi, err, lerr)
+	}
+}
+
+func TestMendIsRepeatable(t *testing.T) {
+	_, owner, out := mendLab(t, "")
+	url, ca := apiServer(t)
+	admin := KubeAdmin{Scheme: "https", At: netip.MustParseAddrPort(strings.TrimPrefix(url, "https://")), Credentials: kubeconfig.Credentials{CA: ca}}
+	saveFile(t, owner.Home+"/.kube/config", fmt.Sprintf("clusters:\n- cluster: {server: 'https://pi1:%d', certificate-authority-data: %s}\n", admin.At.Port(), b64(string(ca))))
+	a := &App{Stdout: out, Now: time.Now, Env: func(string) string { return "" }}
+	for _, changes := range []bool{true, false} {
+		out.Reset()
+		result, err := runRepair(t.Context(), a, &config.Config{Node: "pi1", Candidate: &config.Candidate{}}, admin, []kubeconfig.Owner{owner})
+		files, _ := os.ReadDir(owner.Home + "/.kube")
+		if err != nil || result.Changed != changes || len(files) != 2 || strings.Contains(out.String(), "Nothing was changed.") == changes {
+			t.Errorf("want changed: %v; got %+v, %v, %v\n%s", changes, result, err, files, out)
+		}
 	}
 }
 

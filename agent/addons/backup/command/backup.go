@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"filippo.io/age"
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/addons/backup"
@@ -43,7 +44,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 			return nil
 		},
 	}
-	w := job.Write{MakeKey: job.MakeKey}
+	w := job.Write{MakeKey: func() (*age.X25519Identity, error) { return job.MakeKey(job.KeyFile) }}
 	var path string
 	var recipients []string
 	var nightly, applications bool
@@ -116,9 +117,9 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 		result := cli.Result{Changed: true, Details: written}
 		stored := false
 		if w.Attended && written.KeyUnstored { // a script's output ends up in logs
-			key, err := job.MakeKey()
+			key, err := w.MakeKey()
 			if err == nil {
-				stored, err = handOverKey(cmd.Context(), a, d, key)
+				stored, err = handOverKey(cmd.Context(), a, d, w.Config.Node, key)
 			}
 			if err != nil {
 				return result, setup.Unfinished(err, "the backup is written, and the schedule is unchanged. "+storeAdvice)
@@ -133,7 +134,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 		encrypted := written.Encrypted && (stored || !written.KeyAwaited)
 		return result, bootstrap.OfferNightly(cmd.Context(), d, path, *conf, configured, encrypted)
 	})
-	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a), newBackupPruneCommand(a), newBackupKeyCommand(a), newBackupForgetCommand(a))
+	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a), newBackupPruneCommand(a), newBackupKeyCommand(a, job.KeyFile), newBackupForgetCommand(a))
 	return cmd
 }
 

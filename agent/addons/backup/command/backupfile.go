@@ -35,7 +35,7 @@ func AddKeyFlag(a *cli.App, cmd *cobra.Command) (open func(path string) (*job.Fi
 		case *keyFile != "":
 			f.Keys, err = readKeys(cmd, "--key", *keyFile)
 		default:
-			if key, err := job.ReadKey(); err == nil { // most backups need none, and the others tell so
+			if key, err := job.ReadKey(job.KeyFile); err == nil { // most backups need none, and the others tell so
 				f.Keys = []archive.Key{key}
 			}
 		}

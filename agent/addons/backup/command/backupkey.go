@@ -25,7 +25,7 @@ const confirmAdvice = "`sudo relevo backup key --confirm FILE` then tells relevo
 
 const storeAdvice = "This host keeps the key, and you have to store it elsewhere too. " + confirmAdvice
 
-func newBackupKeyCommand(a *cli.App) *cobra.Command {
+func newBackupKeyCommand(a *cli.App, keyFile string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "key",
 		Short: "Print the key for backups on FAT, or confirm that you have stored it",
@@ -39,23 +39,24 @@ func newBackupKeyCommand(a *cli.App) *cobra.Command {
 	copyFile := cmd.Flags().String("confirm", "", "`file` with your copy of the key; - = the standard input")
 	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (cli.Result, error) {
-		if _, err := ownConfig(a, *path); err != nil {
+		cfg, err := ownConfig(a, *path)
+		if err != nil {
 			return cli.Result{}, err
 		}
 		d := a.Dialogue(cmd)
 		d.Out = a.Stderr
 		if *copyFile == "" {
-			result, err := showKey(cmd.Context(), a, d)
+			result, err := showKey(cmd.Context(), a, d, cfg.Node, keyFile)
 			return result, cli.AsRoot(err)
 		}
-		key, err := job.ReadKey()
+		key, err := job.ReadKey(keyFile)
 		if errors.Is(err, fs.ErrNotExist) {
 			return cli.Result{}, errors.New("this host has no key yet: `sudo relevo backup key` generates one")
 		}
 		if err != nil {
 			return cli.Result{}, cli.AsRoot(err)
 		}
-		if isKeyFile(*copyFile) {
+		if isSameFile(*copyFile, keyFile) {
 			return cli.Result{}, errors.New("that file would be lost with this host: store the key elsewhere, and type `sudo relevo backup key --confirm FILE` with that copy")
 		}
 		copies, err := readKeys(cmd, "--confirm", *copyFile)
@@ -65,7 +66,7 @@ func newBackupKeyCommand(a *cli.App) *cobra.Command {
 		if !hasKey(copies, key) {
 			return cli.Result{}, errOtherKey
 		}
-		changed, err := noteStored(cmd.Context(), a, d, key)
+		changed, err := noteStored(cmd.Context(), a, d, cfg.Node, key)
 		return cli.Result{Changed: changed}, err
 	})
 	return cmd
@@ -73,10 +74,10 @@ func newBackupKeyCommand(a *cli.App) *cobra.Command {
 
 var errOtherKey = errors.New("that is not the key of this host: `sudo relevo backup key` prints it")
 
-// isKeyFile reports whether path leads to this host's own key.
-func isKeyFile(path string) bool {
+// isSameFile reports whether path leads to keyFile.
+func isSameFile(path, keyFile string) bool {
 	given, errGiven := os.Stat(path)
-	own, errOwn := os.Stat(job.KeyFile)
+	own, errOwn := os.Stat(keyFile)
 	return errGiven == nil && errOwn == nil && os.SameFile(given, own)
 }
 
@@ -88,21 +89,21 @@ func hasKey(keys []archive.Key, key *age.X25519Identity) bool {
 }
 
 // showKey hands this host's key over, and generates it if there is none.
-func showKey(ctx context.Context, a *cli.App, d setup.Dialogue) (cli.Result, error) {
-	_, readErr := job.ReadKey()
-	key, err := job.MakeKey()
+func showKey(ctx context.Context, a *cli.App, d setup.Dialogue, node, keyFile string) (cli.Result, error) {
+	_, readErr := job.ReadKey(keyFile)
+	key, err := job.MakeKey(keyFile)
 	if err != nil {
 		return cli.Result{}, err
 	}
 	result := cli.Result{Changed: readErr != nil, Details: map[string]string{"key": key.String()}}
 	if !a.ForScript() {
-		_, err = handOverKey(ctx, a, d, key)
+		_, err = handOverKey(ctx, a, d, node, key)
 	}
 	return result, setup.Unfinished(err, "the key is not confirmed. "+storeAdvice)
 }
 
 // handOverKey prints this host's key. At a terminal it asks for the owner's copy, and reports whether it got that.
-func handOverKey(ctx context.Context, a *cli.App, d setup.Dialogue, key *age.X25519Identity) (stored bool, err error) {
+func handOverKey(ctx context.Context, a *cli.App, d setup.Dialogue, node string, key *age.X25519Identity) (stored bool, err error) {
 	if _, err := fmt.Fprint(a.Stdout, job.KeyText(key)); err != nil {
 		return false, err
 	}
@@ -117,7 +118,7 @@ func handOverKey(ctx context.Context, a *cli.App, d setup.Dialogue, key *age.X25
 		}
 		copies, err := archive.ParseKeys([]byte(line))
 		if hasKey(copies, key) {
-			_, err := noteStored(ctx, a, d, key)
+			_, err := noteStored(ctx, a, d, node, key)
 			return true, err
 		}
 		if !strings.HasPrefix(line, "#") { // all lines of the key may be pasted
@@ -128,15 +129,15 @@ func handOverKey(ctx context.Context, a *cli.App, d setup.Dialogue, key *age.X25
 	return false, nil
 }
 
-// noteStored tells the agent that the owner has the key, and reports whether that is news.
-func noteStored(ctx context.Context, a *cli.App, d setup.Dialogue, key *age.X25519Identity) (changed bool, err error) {
+// noteStored tells the agent that the owner has the key of this host, node, and reports whether that is news.
+func noteStored(ctx context.Context, a *cli.App, d setup.Dialogue, node string, key *age.X25519Identity) (changed bool, err error) {
 	agent, err := a.Client()
 	if err != nil {
 		return false, err
 	}
 	defer agent.Close()
 	all, _ := agent.Backups(ctx) // The note reports an agent that does not answer.
-	if slices.ContainsFunc(all.Writers, func(w api.BackupWriter) bool { return w.StoredKey == key.Recipient().String() }) {
+	if slices.ContainsFunc(all.Writers, func(w api.BackupWriter) bool { return w.Node == node && w.StoredKey == key.Recipient().String() }) {
 		d.Say("That is the key, and relevo knows that you have it. Nothing was changed.")
 		return false, nil
 	}

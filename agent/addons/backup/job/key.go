@@ -20,9 +20,9 @@ import (
 // root there can take a backup anyway, and the key must not be lost with the owner's only copy.
 const KeyFile = "/etc/relevo/backup.key"
 
-// ReadKey returns the key in [KeyFile].
-func ReadKey() (*age.X25519Identity, error) {
-	text, err := durable.ReadBounded(KeyFile, 64<<10)
+// ReadKey returns the key in a file such as [KeyFile].
+func ReadKey(path string) (*age.X25519Identity, error) {
+	text, err := durable.ReadBounded(path, 64<<10)
 	if err != nil {
 		return nil, err
 	}
@@ -33,27 +33,27 @@ func ReadKey() (*age.X25519Identity, error) {
 		}
 		err = errors.New("relevo has not generated that key")
 	}
-	return nil, fmt.Errorf("read %s: %w; put your copy there, or move the file away to get a new key", KeyFile, err)
+	return nil, fmt.Errorf("read %s: %w; put your copy there, or move the file away to get a new key", path, err)
 }
 
 // MakeKey works like [ReadKey], but first generates the key if there is none.
-func MakeKey() (*age.X25519Identity, error) {
+func MakeKey(path string) (*age.X25519Identity, error) {
 	const advice = "name a key of your own with --recipient, see docs/backup.md"
-	if key, err := ReadKey(); !errors.Is(err, fs.ErrNotExist) {
+	if key, err := ReadKey(path); !errors.Is(err, fs.ErrNotExist) {
 		return key, err
 	}
-	if kind, err := storage.InMemory("/", filepath.Dir(KeyFile)); err == nil && kind != "" {
-		return nil, fmt.Errorf("a key in %s would be lost at the next boot (%s): %s", KeyFile, kind, advice)
+	if kind, err := storage.InMemory("/", filepath.Dir(path)); err == nil && kind != "" {
+		return nil, fmt.Errorf("a key in %s would be lost at the next boot (%s): %s", path, kind, advice)
 	}
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, err
 	}
 	// Another command may have been quicker, and then its key counts.
-	if err := durable.New(KeyFile, []byte(KeyText(key)), 0o600); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := durable.New(path, []byte(KeyText(key)), 0o600); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("save a key for backups: %w; %s", err, advice)
 	}
-	return ReadKey()
+	return ReadKey(path)
 }
 
 // KeyText returns a key as age-keygen writes it.
