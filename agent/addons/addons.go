@@ -101,7 +101,7 @@ func wire(core *agent.Core, o Overrides) {
 	agent.Add(core, localtraffic.New(c))
 	agent.Add(core, apps.NewLogs(c, core.Audit))
 	agent.Add(core, renumber.New(c, core.Host, runner, core.Switcher))
-	store := agent.Add(core, storage.New(c, core.Audit, runner, core.Mastership, core.Pods, apps.NewWorkload, volumes.NewWorkload))
+	store := agent.Add(core, storage.New(c, core.Audit, runner, core.Mastership, core.Pods, apps.Kind(c), volumes.NewWorkload))
 	core.Reports.View = store
 	leases := agent.Add(core, volumelease.New(c, core.Memory))
 	fences := agent.Add(core, hostfence.New(c, store, leases, core.Memory))

@@ -21,7 +21,7 @@ import (
 
 // readingCommands change nothing but the files that they are told to write, and the records of checks.
 var readingCommands = []string{
-	"access list", "app", "app check", "app log", "backup check", "backup list", "backup open", "bugreport", "config check",
+	"access list", "app", "app ca", "app check", "app log", "backup check", "backup list", "backup open", "bugreport", "config check",
 	"config show", "deploy status", "diff-lost", "doctor", "domain", "domain list", "explain", "health", "history",
 	"kubernetes endpoint", "kubernetes rbac", "kubernetes token", "members", "notify", "notify list", "rotate status", "services",
 	"status", "token list", "top", "update status", "version", "vip status", "volume", "web", "workloads",

@@ -152,7 +152,7 @@ func TestGuest(t *testing.T) {
 var guestCallsTold = map[string]bool{
 	reach.Path: false, mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, mastership.PathPledge: false, readiness.PathFacts: false, mastership.PathNote: false, ops.PathRequest: false, mastership.PathProbe: false, mastership.PathAddress: false, mastership.PathAddressYielded: false, cluster.PathCheck: false,
 	ops.PathRevokeCredential: false, ops.PathIssueCredential: false, ops.PathListCredentials: false, drain.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
-	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, ops.PathWebCertificate: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathWatermark: false, rolling.Path: false,
+	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, cluster.PathWebCertificate: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathWatermark: false, rolling.Path: false,
 
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, activity.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false, backup.PathExpectation: false,

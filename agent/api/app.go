@@ -55,6 +55,10 @@ type AppSpec struct {
 	Domains *bool             `json:"domains,omitempty"` // and to other domains; at first no
 	Backup  *AppBackup        `json:"backup,omitempty"`
 
+	// Plain chooses between a node port without encryption, and HTTPS through an Ingress. A new installation gets HTTPS
+	// if it has [AppInfo.HTTPS], and Port is not given.
+	Plain *bool `json:"plain,omitempty"`
+
 	// InPlace lets a copy become the data where there is no room for both, which deletes the older copies on that host.
 	// With VerbAppCopy it holds for later returns after a loss.
 	InPlace          *bool `json:"in_place,omitempty"`
@@ -91,6 +95,7 @@ type AppInfo struct {
 	Architectures []string      `json:"architectures"`  // as Kubernetes names them
 	Memory        int64         `json:"memory_bytes"`
 	Questions     []AppQuestion `json:"questions,omitempty"`
+	HTTPS         bool          `json:"https,omitempty"` // it works behind an Ingress
 }
 
 // The types of questions.
@@ -140,7 +145,7 @@ type App struct {
 	Remedies Remedies `json:"remedies,omitempty"` // while its host has a fault
 
 	URL       string   `json:"url,omitempty"`            // by name; only http and https open in a browser
-	ByAddress string   `json:"url_by_address,omitempty"` // for clients without mDNS
+	ByAddress string   `json:"url_by_address,omitempty"` // for clients without mDNS; "" behind an Ingress
 	Board     string   `json:"board,omitempty"`
 	Home      string   `json:"home,omitempty"`       // the host that it has left for a planned stop, and will return to
 	Folder    string   `json:"folder,omitempty"`     // of its data there; "" = it keeps none

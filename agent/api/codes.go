@@ -233,6 +233,7 @@ const (
 	CodeFenceLifted     Code = "fence-lifted"
 	CodeAppMoved        Code = "app-moved"
 	CodeAppFailover     Code = "app-failover"
+	CodeAppCertificate  Code = "app-certificate"
 )
 
 // Local volumes.

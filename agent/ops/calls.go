@@ -1,6 +1,9 @@
 package ops
 
-import "relevo.dev/relevo/agent/cluster/rpc"
+import (
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/rpc"
+)
 
 // Paths of the calls between members.
 const (
@@ -9,7 +12,6 @@ const (
 	PathIssueCredential  = "/v1/access/issue"
 	PathListCredentials  = "/v1/access/list"
 	PathGranted          = "/v1/access/granted"
-	PathWebCertificate   = "/v1/web/certificate"
 )
 
 // Register mounts the calls with which other members forward requests, and manage and look up credentials.
@@ -19,5 +21,5 @@ func (h *Handler) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathIssueCredential, h.handleIssueCredential)
 	rpc.Handle(mux, PathListCredentials, h.handleListCredentials)
 	rpc.Handle(mux, PathGranted, h.HandleGranted)
-	rpc.Handle(mux, PathWebCertificate, h.handleWebCertificate)
+	rpc.Handle(mux, cluster.PathWebCertificate, h.cluster.HandleWebCertificate)
 }

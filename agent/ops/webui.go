@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 )
 
@@ -56,30 +55,9 @@ func (h *Handler) webHosts() []string {
 	return slices.Compact(hosts)
 }
 
-// webCertificateRequest asks the arbiter for the certificate of a host's web UI.
-type webCertificateRequest struct {
-	api.PageKey
-	Hosts []string `json:"hosts"`
-}
-
-// PageCertificate signs the key of this host's web UI, for names that the agent chooses. A host with the CA's key
-// signs by itself, since people need the web UI most when there is no quorum.
+// PageCertificate signs the key of this host's web UI, for names that the agent chooses.
 func (h *Handler) PageCertificate(ctx context.Context, key api.PageKey) (api.PageCertificate, error) {
-	request := webCertificateRequest{PageKey: key, Hosts: h.webHosts()}
-	if peer.HasAuthority(h.cluster.Config.Peer.PKIDir) {
-		return h.handleWebCertificate(ctx, h.node, request)
-	}
-	return cluster.CallArbiter(ctx, h.cluster.Arbiter, PathWebCertificate, request, h.handleWebCertificate)
-}
-
-// handleWebCertificate signs the certificate of a web UI with the key of the cluster's CA, which this host must have.
-func (h *Handler) handleWebCertificate(_ context.Context, _ string, request webCertificateRequest) (api.PageCertificate, error) {
-	ca, err := peer.LoadAuthority(h.cluster.Config.Peer.PKIDir)
-	if err != nil {
-		return api.PageCertificate{}, fmt.Errorf("%s cannot sign the certificate of the web UI: %w", h.node, err)
-	}
-	chain, err := ca.CertifyPage(request.PublicKey, request.Hosts)
-	return api.PageCertificate{Chain: chain, Hosts: request.Hosts, CA: ca.Certificate().Raw}, err
+	return h.cluster.CertifyPage(ctx, key, h.webHosts())
 }
 
 // maxLogins limits the logins that wait for their browser.

@@ -135,7 +135,8 @@ func TestApps(t *testing.T) {
 		}
 	})
 	c.run("Syncthing and Mosquitto come back from a worker", func(t *testing.T) {
-		logins := n4.installs(t, "syncthing --on n2 --copy-on n3")
+		n4.types(t, "app install syncthing -y", 1, "no IngressClass", "--plain, where passwords cross the LAN unencrypted")
+		logins := n4.installs(t, "syncthing --plain --on n2 --copy-on n3")
 		files := c.visitor(logins[0], logins[1])
 		logins = n4.installs(t, "mosquitto --on n2 --copy-on n3")
 		sensor := c.visitor(logins[0], logins[1])

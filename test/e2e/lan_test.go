@@ -32,6 +32,7 @@ func TestLAN(t *testing.T) {
 	l.part("the cable is out", l.unplugMaster)
 	l.part("a partition", l.partitionMaster)
 	l.part("Traefik is spread, and the site's host reboots", l.rebootSiteHost)
+	l.part("an application is served by HTTPS", l.installWithHTTPS)
 }
 
 // TestLANFaults has the variants of TestLAN that take longer.

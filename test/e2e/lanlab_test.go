@@ -104,7 +104,8 @@ func (l *lanLab) addTraefik(on *node) {
 		"roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}, "subjects": [{"kind": "ServiceAccount", "namespace": "kube-system", "name": "traefik"}]}`)
 	l.addWorkload("deployments", "traefik", 1, "", preferring(on)+`"serviceAccountName": "traefik",
 		"containers": [{"name": "traefik", "image": "`+hosts.Traefik+`",
-		"args": ["--entrypoints.web.address=:8000", "--providers.kubernetesingress", "--ping", "--global.checknewversion=false"],
+		"args": ["--entrypoints.web.address=:8000", "--entrypoints.websecure.address=:8443", "--entrypoints.websecure.http.tls=true",
+			"--providers.kubernetesingress", "--ping", "--global.checknewversion=false"],
 		"readinessProbe": {"httpGet": {"path": "/ping", "port": 8080}, "periodSeconds": 2, "timeoutSeconds": 5}}],`)
 	l.addLoadBalancer("traefik", "TCP", 80, 8000)
 }
@@ -124,10 +125,14 @@ func (l *lanLab) addDNSServer(on *node) {
 	l.addLoadBalancer("dns", "UDP", 53, 53)
 }
 
-// addLoadBalancer creates a Service of that type. For the stand-in it also does the work of k3s's ServiceLB, once.
 func (l *lanLab) addLoadBalancer(name, protocol string, port, targetPort int) {
-	service := l.create(systemPath+"/services", `{"metadata": {"name": %q}, "spec": {"type": "LoadBalancer", "selector": {"k8s-app": %[1]q},
-		"ports": [{"protocol": %q, "port": %d, "targetPort": %d}]}}`, name, protocol, port, targetPort)
+	l.addLoadBalancerFor(name, name, protocol, port, targetPort)
+}
+
+// addLoadBalancerFor creates a Service of that type. For the stand-in it also does the work of k3s's ServiceLB, once.
+func (l *lanLab) addLoadBalancerFor(app, name, protocol string, port, targetPort int) {
+	service := l.create(systemPath+"/services", `{"metadata": {"name": %q}, "spec": {"type": "LoadBalancer", "selector": {"k8s-app": %q},
+		"ports": [{"protocol": %q, "port": %d, "targetPort": %d}]}}`, name, app, protocol, port, targetPort)
 	if hosts.RealK3s() != "" {
 		return
 	}

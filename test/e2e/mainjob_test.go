@@ -46,7 +46,7 @@ func TestMainJob(t *testing.T) {
 
 	t.Log("Gitea, and a pod on another host that finds it by name")
 	c.installPackage(n4, "relevo-apps")
-	login := n4.installs(t, "gitea --on n2 --copy-on n3")
+	login := n4.installs(t, "gitea --plain --on n2 --copy-on n3")
 	owner := c.visitor(login[0], login[1])
 	ok(t, owner.giteaCreate(t.Context(), "thesis"))
 	works := func() {

@@ -321,6 +321,32 @@ func TestPageOfApplications(t *testing.T) {
 	s.Inspect("apps-hostile-dialog")
 }
 
+func TestPageOfHTTPS(t *testing.T) {
+	offered, plain, secure := gitea(), installed("Wiki", api.AppRunning), installed("Pad", api.AppRunning)
+	offered.HTTPS, plain.HTTPS, secure.HTTPS = true, true, true
+	plain.Settings, secure.Settings = &api.AppSpec{Plain: new(true)}, &api.AppSpec{Plain: new(false)}
+	secure.URL, secure.ByAddress = "https://pad.local", ""
+	s := openShop(t, offered, plain, secure)
+	s.Press("Applications")
+	s.See("A browser warns until")
+	s.has("#app-pad a[href='ca.crt'], #app-wiki a[href='ca.crt']", "Certificate for this device")
+	s.has("#app-pad details button", "Stop,Copy now,Automatic failover,Move,Remove,Delete data")
+
+	s.Press("More: Wiki")
+	s.Press("Use HTTPS: Wiki")
+	s.See("its plain port is closed")
+	s.Inspect("apps-https")
+	s.Press("Use HTTPS")
+	s.ordered(`app-update wiki {"plain":false}`)
+
+	s.Press("Install: Gitea")
+	s.Press("Other choices")
+	s.See("passwords can be read")
+	s.Eval(`document.querySelector('dialog input[name=plain]').checked = true`)
+	s.Press("Install")
+	s.ordered(`app-install gitea {"plain":true}`)
+}
+
 func TestPageOfAStuckInstall(t *testing.T) {
 	stuck := installed("Stuck", api.AppWorking)
 	stuck.Work = &api.AppWork{Verb: api.VerbAppInstall, Step: "pull", Steps: 6}

@@ -34,7 +34,7 @@ func (a *Authority) browserAuthority() (*x509.Certificate, *ecdsa.PrivateKey, er
 	if err != nil {
 		return nil, nil, err
 	}
-	id := KeySum(a.cert)[:20]
+	id := browserCAID(a.cert)
 	tmpl := &x509.Certificate{
 		SerialNumber: a.cert.SerialNumber, SubjectKeyId: id,
 		Subject:   pkix.Name{CommonName: fmt.Sprintf("relevo %.48s %x", a.cert.Subject.CommonName, id[:4]), Organization: []string{"relevo"}},
@@ -54,6 +54,12 @@ func (a *Authority) browserAuthority() (*x509.Certificate, *ecdsa.PrivateKey, er
 	cert, err := x509.ParseCertificate(der)
 	return cert, key, err
 }
+
+// browserCAID returns the key ID of the CA for browsers that follows from a CA of the cluster.
+func browserCAID(ca *x509.Certificate) []byte { return KeySum(ca)[:20] }
+
+// BrowserCAID returns the key ID of the CA that issues certificates for browsers now, as far as this host knows.
+func (i *Identity) BrowserCAID() []byte { return browserCAID(i.issuing()) }
 
 // CertifyPage returns the certificate of a web page, and that of its CA. publicKey is a point of P-256. Hosts for
 // which the CA cannot vouch are left out, since one of them would make browsers refuse all.

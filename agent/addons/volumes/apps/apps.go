@@ -59,6 +59,9 @@ func (c *Catalogue) forward(ctx context.Context, order api.Order, reply api.Done
 	if err != nil {
 		return reply, err
 	}
+	if err := c.checkMasterHasHTTPS(ctx, order, f); err != nil {
+		return reply, err
+	}
 	source, err := json.Marshal(f)
 	if err != nil {
 		return reply, err
@@ -142,6 +145,7 @@ func mergeOffer(all []installed, source *folder.Folder) []installed {
 		// Any change of the directory since the install is an update, unless it is a downgrade.
 		app.Newer = source.Version
 		app.Questions = source.Questions
+		app.HTTPS = source.HTTPS
 		app.Own = app.Own || source.Own
 	}
 	return all

@@ -43,7 +43,7 @@ func TestCatalogue(t *testing.T) {
 	for _, name := range shelf.Names() {
 		f, err := shelf.Find(name)
 		ok(t, err)
-		a := &tried{ctx, f, &task{storage.NewController(ctx, nil, client, "", NewWorkload).NewTask(&storage.Stored{Record: plan.Record{Name: name}})}}
+		a := &tried{ctx, f, &task{storage.NewController(ctx, nil, client, "", Kind(nil)).NewTask(&storage.Stored{Record: plan.Record{Name: name}})}}
 		all = append(all, a)
 		t.Run(name, a.installAndUpdate)
 	}
@@ -69,7 +69,7 @@ func (a *tried) installAndUpdate(t *testing.T) {
 	}
 	at := plan.Address{Host: a.Record.Name, Port: a.f.MainPort().NodePort}
 	ok(t, a.Kube.Apply(a.ctx, namespacePath(a.Record.Name, ""), folder.NamespaceOf(a.Record.Name, a.f.Level)))
-	objects := a.f.Render(answers, at, "10.0.0.1")
+	objects := a.f.Render(answers, at, "10.0.0.1", "")
 	a.applyRelease(t, objects)
 	first := a.versions(t)
 	if a.applyRelease(t, objects); !slices.Equal(a.versions(t), first) || len(first) != len(objects) {
@@ -94,8 +94,21 @@ func (a *tried) installAndUpdate(t *testing.T) {
 		}
 	}
 
+	if a.f.HTTPS { // The update below converts it back.
+		a.applyRelease(t, a.f.Render(answers, plan.Address{Scheme: "https", Host: at.Host, Port: plan.HTTPSPort}, "10.0.0.1", "traefik"))
+		var services kube.APIServiceList
+		ok(t, a.Kube.Get(a.ctx, namespacePath(a.Record.Name, "/services"), &services))
+		for _, service := range services.Items {
+			for _, port := range service.Spec.Ports {
+				if port.Name == folder.WebPort && port.NodePort != 0 {
+					t.Errorf("the Service %s keeps the node port %d", service.Name, port.NodePort)
+				}
+			}
+		}
+	}
+
 	at.Port += 500
-	text, _ := json.Marshal(a.f.Render(answers, at, "10.0.0.1"))
+	text, _ := json.Marshal(a.f.Render(answers, at, "10.0.0.1", ""))
 	objects = nil
 	ok(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), a.f.Version, "99.1")), &objects))
 	a.applyRelease(t, objects)

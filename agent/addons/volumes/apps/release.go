@@ -46,13 +46,21 @@ func (d *draft) planRelease(ctx context.Context) error {
 		Address: address,
 	}
 	d.Plan.Obstacles = append(d.Plan.Obstacles, invalidAnswers...)
-	if d.Refused() {
-		return nil
+	var class string
+	if address.HasIngress() && !d.Refused() {
+		class, err = d.planHTTPS(ctx)
+	}
+	if err != nil || d.Refused() {
+		return err
 	}
 
-	d.objects = source.Render(answers, address, d.VIP)
+	d.objects = source.Render(answers, address, d.VIP, class)
 	d.NewLogins = generatedLogins(source, answers, currentAnswers, d.Request.App.Answers)
 	d.describeRelease(currentObjects)
+	d.describeAddress()
+	if err := d.checkIngressHost(ctx, address); err != nil {
+		return err
+	}
 	if err := d.checkAddress(ctx, address); err != nil {
 		return err
 	}
@@ -127,7 +135,7 @@ func (d *draft) describeRelease(currentObjects []folder.Object) {
 		d.Warn("this goes back from " + d.Plan.Before + " to " + source.Version + ", which may not read the data")
 	}
 	// The API does not tell its range of node ports, and a dry run does not check it.
-	if port := d.NextRelease.Address.Port; port < 30000 || port > 32767 {
+	if port := d.NextRelease.Address.Port; !d.NextRelease.Address.HasIngress() && (port < 30000 || port > 32767) {
 		d.Warn(fmt.Sprintf("Kubernetes will refuse the port %d, unless you have widened its --service-node-port-range from 30000-32767", port))
 	}
 	d.Warn(folder.TemplatesOf(d.objects).HostPathWarning())
@@ -152,8 +160,16 @@ func (d *draft) describeRelease(currentObjects []folder.Object) {
 func (d *draft) planAddress(source *folder.Folder) plan.Address {
 	spec := d.Request.App
 	address := d.Record.Release.Address
-	address.Scheme = source.MainPort().Name // The port is named after its scheme, such as http.
-	address.Port = cmp.Or(spec.Port, address.Port, source.MainPort().NodePort)
+	if wantsHTTPS(spec, d.Record.Release, source) {
+		address.Scheme = "https"
+		address.Port = plan.HTTPSPort
+	} else {
+		if address.HasIngress() {
+			address.Port = 0
+		}
+		address.Scheme = source.MainPort().Name // The port is named after its scheme, such as http.
+		address.Port = cmp.Or(spec.Port, address.Port, source.MainPort().NodePort)
+	}
 	address.Host = cmp.Or(strings.TrimSuffix(strings.ToLower(spec.Host), ".local"), address.Host, d.Record.Name)
 	address.Cloudy = address.Cloudy || d.Record.Release.Number == neverInstalled // A first install is announced to Cloudy by default.
 	if spec.Cloudy != nil {
@@ -165,8 +181,8 @@ func (d *draft) planAddress(source *folder.Folder) plan.Address {
 	if !folder.ValidName(address.Host) {
 		d.Refuse("%.70q is not a valid host name: give letters, digits and hyphens", spec.Host)
 	}
-	if spec.Port < 0 || spec.Port > math.MaxUint16 {
-		d.Refuse("%d is not a port: give one from 30000 to 32767, or leave it out", spec.Port)
+	if spec.Port < 0 || spec.Port > math.MaxUint16 || spec.Port == plan.HTTPSPort {
+		d.Refuse("%d is not a node port: give one from 30000 to 32767, or leave it out", spec.Port)
 	}
 	return address
 }

@@ -36,6 +36,17 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 		layout := t.targetRelease().Data                                                     // the owner and the subdirectories of the data directory
 		return t.RunOnHost(ctx, t.Record.Primary, steps.Make, steps.Args{Data: layout}, nil) // It has no result.
 	case StepApply:
+		if address := t.targetRelease().Address; address.HasIngress() {
+			certify := func(ctx context.Context) error {
+				_, err := w.ensureCertificate(ctx, t.Record.Name, address.Host)
+				return err
+			}
+			if !appliesNext(t.Record.Work) {
+				_ = certify(ctx) // A rollback must not fail for that. Maintain tries again, and reports it.
+			} else if err := t.Retry(ctx, storage.APILimit, certify); err != nil {
+				return err
+			}
+		}
 		return t.Retry(ctx, storage.APILimit, t.apply)
 	case plan.Commit:
 		// After this step, Record.Advance makes the new release N+1 the installed one; Record.Release is still N. The
@@ -182,7 +193,8 @@ func (t *task) applyObjects(ctx context.Context, release *plan.Release, objects 
 	return nil
 }
 
-// prune deletes the objects of the record's releases, except for those in keep, the answers and the passwords.
+// prune deletes the objects of the record's releases, except for those in keep, the answers and the passwords. The
+// certificate goes with the Ingress.
 func (t *task) prune(ctx context.Context, keep []folder.Object) error {
 	for _, release := range t.Record.Releases() {
 		objects, err := loadRelease(ctx, t.Kube, t.Record.Name, release)
@@ -197,6 +209,9 @@ func (t *task) prune(ctx context.Context, keep []folder.Object) error {
 			path, err := objectPath(ctx, t.Kube, folder.Namespace(t.Record.Name), object)
 			if err == nil {
 				err = t.Kube.Delete(ctx, path)
+			}
+			if err == nil && object.Ref() == "ingress/"+folder.Web {
+				err = t.Kube.Delete(ctx, certificatePath(t.Record.Name))
 			}
 			// ErrKind means that the cluster does not know the object's kind, so there is nothing to delete.
 			if err != nil && !errors.Is(err, kube.ErrKind) {
@@ -301,12 +316,35 @@ func (t *task) await(ctx context.Context) error {
 		return err
 	}
 	address := net.JoinHostPort(t.VIP, strconv.Itoa(t.targetRelease().Address.Port))
+	if t.targetRelease().Address.HasIngress() {
+		t.awaitIngress(ctx, address)
+		return nil
+	}
 	connect := func(ctx context.Context) error { return t.Hosts.ProbeTCP(ctx, address, time.Second) }
-	if err := t.Retry(ctx, nodePortTimeout, connect); err != nil {
+	if err := t.Retry(ctx, routeTimeout, connect); err != nil {
 		t.Warn("its pod is ready, but nothing answers at " + address +
 			": check the targetPort of its Service, and that the master has kube-proxy and a pod network")
 	}
 	return nil
+}
+
+// awaitIngress warns if the ingress controller at an address does not take up the Ingress of a new release. Other work
+// does not wait for the controller, which may have failed with the same host.
+func (t *task) awaitIngress(ctx context.Context, address string) {
+	if !appliesNext(t.Record.Work) && t.Record.Work.Verb != api.VerbAppInstall { // An install has committed by now.
+		return
+	}
+	served := func(ctx context.Context) error {
+		certificate, err := loadCertificate(ctx, t.Kube, t.Record.Name)
+		if certificate == nil || len(certificate.DNSNames) == 0 {
+			return cmp.Or(err, errors.New("waiting for its certificate"))
+		}
+		return checkServed(ctx, address, certificate)
+	}
+	if err := t.Retry(ctx, routeTimeout, served); err != nil {
+		t.Warn("its pod is ready, but " + address + " does not serve its certificate: check the ingress controller, " +
+			"and the class in `kubectl -n " + folder.Namespace(t.Record.Name) + " get ingress`")
+	}
 }
 
 // checkReady fails until each Deployment has a ready pod. The error is permanent if Kubernetes refuses to create one.

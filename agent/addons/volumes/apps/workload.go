@@ -16,22 +16,33 @@ import (
 
 const (
 	recordName = "relevo-app"
-	// nodePortTimeout limits the wait for kube-proxy to route to a ready pod.
-	nodePortTimeout = 20 * time.Second
+	// routeTimeout limits the wait for kube-proxy or the ingress controller to route to a ready pod.
+	routeTimeout = 20 * time.Second
 )
 
 // workload implements [storage.Workload] for applications.
 type workload struct {
 	Rules
-	env storage.Env
+	env             storage.Env
+	authority       Authority
+	hasCertificates chan struct{} // delivers when renewals is not empty
 
-	mu     sync.Mutex
-	failed map[string]*api.AppFailure // installs that were rolled back, and have no record any more
+	mu       sync.Mutex
+	failed   map[string]*api.AppFailure // installs that were rolled back, and have no record any more
+	renewals map[string]renewal
 }
 
-// NewWorkload is the [storage.Kind] of applications.
-func NewWorkload(env storage.Env) storage.Workload {
-	return &workload{env: env, failed: map[string]*api.AppFailure{}}
+// Kind returns the [storage.Kind] of applications, which get their certificates from an authority.
+func Kind(authority Authority) storage.Kind {
+	return func(env storage.Env) storage.Workload {
+		return &workload{
+			env:             env,
+			authority:       authority,
+			hasCertificates: make(chan struct{}, 1),
+			failed:          map[string]*api.AppFailure{},
+			renewals:        map[string]renewal{},
+		}
+	}
 }
 
 // namespacePath returns the API path of an application's namespace, followed by rest.
@@ -56,15 +67,6 @@ func (*workload) Names(name string) (storage.Names, bool) {
 func (*workload) RecordQuery() string {
 	return "/api/v1/configmaps?labelSelector=" + folder.Label + "&fieldSelector=metadata.name=" + recordName
 }
-
-// Run returns at once: applications need no background work.
-func (*workload) Run(context.Context) {}
-
-// Problems returns none: storage finds all problems of applications.
-func (*workload) Problems([]plan.Record) []api.Problem { return nil }
-
-// Maintain does nothing: an idle application needs only its copies.
-func (*workload) Maintain(context.Context, *storage.Task) (bool, error) { return false, nil }
 
 // MarkUnfitHosts marks no host: an application's needs are all in its record, where storage checks them.
 func (*workload) MarkUnfitHosts(context.Context, *plan.Record, []plan.HostInfo, []kube.Node) error {

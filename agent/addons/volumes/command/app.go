@@ -30,7 +30,7 @@ func NewAppCommand(a *cli.App) *cobra.Command {
 	for _, o := range appOrders {
 		cmd.AddCommand(o.command(a, nil))
 	}
-	cmd.AddCommand(newAppLogCommand(a), newAppCheckCommand(a))
+	cmd.AddCommand(newAppLogCommand(a), newAppCheckCommand(a), newAppCACommand(a))
 	return cmd
 }
 
@@ -176,7 +176,7 @@ func showApp(p *cli.Printer, x api.App) {
 	p.Text("%s", x.About["en"])
 	p.Line()
 	if x.URL != "" {
-		p.Text("Open      %s, or %s", x.URL, x.ByAddress)
+		p.Text("Open      %s", joinURLs(x.URL, x.ByAddress))
 	}
 	if x.Board != "" {
 		p.Text("Data      %s on %s", x.Folder, x.Board)
@@ -195,6 +195,7 @@ func showApp(p *cli.Printer, x api.App) {
 	if p.Line(); len(rows) > 0 {
 		p.Table([]string{"--set", "TYPE", "DEFAULT", "WHAT"}, rows)
 	}
+	showTrustAdvice(p, x)
 	showAppNotes(p, x)
 }
 

@@ -13,6 +13,7 @@ import (
 
 	maintenancecmd "relevo.dev/relevo/agent/addons/maintenance/command"
 	"relevo.dev/relevo/agent/addons/volumes/apps"
+	"relevo.dev/relevo/agent/addons/volumes/apps/folder"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/volumes"
 	"relevo.dev/relevo/agent/api"
@@ -105,14 +106,17 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 	cmd := &cobra.Command{Use: o.verb.Noun() + " NAME", Short: o.short, Long: o.long, Args: cobra.ExactArgs(1)}
 	var spec api.AppSpec
 	var set, files []string
-	var cloudy, domains, purge, inPlace, auto bool
+	var cloudy, domains, plain, https, purge, inPlace, auto bool
 	f := cmd.Flags()
 	j := &appCommand{Proposal: maintenancecmd.NewProposal(a, cmd), expand: expand}
 	if o.verb == api.VerbAppInstall || o.verb == api.VerbAppUpdate {
 		f.StringArrayVar(&set, "set", nil, "`KEY=answer` for a setting of the application")
 		f.StringArrayVar(&files, "set-file", nil, "`KEY=file` that has the answer, such as a password")
 		f.StringVar(&spec.Host, "host", "", "the application's `name` before .local (default: its own)")
-		f.IntVar(&spec.Port, "port", 0, "the application's `port`, from 30000 to 32767 (default: its own)")
+		f.IntVar(&spec.Port, "port", 0, "its plain `port`, from 30000 to 32767, which implies --plain (default: its own)")
+		f.BoolVar(&https, "https", false, "serve it at https://NAME.local, through the ingress controller (default for a new one)")
+		f.BoolVar(&plain, "plain", false, "serve it at a plain port, where passwords cross the LAN unencrypted")
+		cmd.MarkFlagsMutuallyExclusive("https", "plain")
 		f.BoolVar(&cloudy, "cloudy", true, "show the application in Cloudy's ring, if the cluster takes part in one")
 		f.BoolVar(&domains, "domains", false, "show the application to other domains")
 	}
@@ -154,6 +158,11 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 		}
 		if f.Changed("cloudy") {
 			spec.Cloudy = &cloudy
+		}
+		if f.Changed("plain") {
+			spec.Plain = &plain
+		} else if f.Changed("https") {
+			spec.Plain = new(!https)
 		}
 		if f.Changed("in-place") {
 			spec.InPlace = &inPlace
@@ -362,7 +371,7 @@ func showAppPlan(p *cli.Printer, plan *api.AppPlan, withPlaces bool) {
 		}
 		p.Text("Copies    %s", copies)
 		if plan.URL != "" {
-			p.Text("Address   %s, or %s", plan.URL, plan.ByAddress)
+			p.Text("Address   %s", joinURLs(plan.URL, plan.ByAddress))
 		}
 	}
 	for _, part := range []struct {
@@ -459,7 +468,10 @@ func showAppEnd(p *cli.Printer, plan *api.AppPlan, x *api.App) {
 		p.Text("%s is not installed any more.", plan.Name)
 		return
 	case x.State == api.AppRunning:
-		p.Text("%s %s runs on %s. Open %s, or %s", x.Name, x.Version, x.Board, x.URL, x.ByAddress)
+		p.Text("%s %s runs on %s. Open %s", x.Name, x.Version, x.Board, joinURLs(x.URL, x.ByAddress))
+		if slices.Contains(plan.Makes, "ingress/"+folder.Web) {
+			showTrustAdvice(p, *x)
+		}
 	case x.State == api.AppRemoved:
 		p.Text("%s is removed. Its data stays in %s on %s, and `sudo relevo app install %[1]s` uses it again.", x.Name, x.Folder, x.Board)
 	default:

@@ -14,7 +14,10 @@ func Examples() map[string]string {
   sudo relevo app install mosquitto --set-file ADMIN_PASSWORD=secret.txt --yes`,
 		"relevo app update": `
   sudo relevo app update gitea --dry-run
+  sudo relevo app update gitea --https
   sudo relevo app update gitea --host git --domains`,
+		"relevo app ca": `
+  sudo relevo app ca >relevo.crt`,
 		"relevo app stop": `
   sudo relevo app stop gitea`,
 		"relevo app start": `

@@ -90,7 +90,7 @@ func hasSettings(record api.App, spec api.AppSpec) bool {
 		return want == "" || (errWanted == nil && errHad == nil && wanted == had)
 	}
 	return sameText(spec.On, record.Board) && sameText(spec.CopyOn, has.CopyOn) && sameTime(spec.Every, has.Every) &&
-		sameText(spec.Host, has.Host) && (spec.Port == 0 || spec.Port == has.Port) &&
+		sameText(spec.Host, has.Host) && (spec.Port == 0 || spec.Port == has.Port) && sameChoice(spec.Plain, has.Plain) &&
 		sameChoice(spec.Cloudy, has.Cloudy) && sameChoice(spec.Domains, has.Domains) &&
 		sameChoice(spec.AutoFailover, has.AutoFailover) && sameTime(spec.FailoverWait, has.FailoverWait) && sameTime(spec.MaxLoss, has.MaxLoss)
 }

@@ -30,6 +30,7 @@ func TestIsFulfilled(t *testing.T) {
 	}{
 		{api.VerbAppInstall, "Notes", api.AppSpec{On: "n1", CopyOn: "n2", Every: "60m", Port: 30080}, true},
 		{api.VerbAppInstall, "notes", api.AppSpec{Port: 30081}, false},
+		{api.VerbAppInstall, "notes", api.AppSpec{Plain: new(false)}, false},
 		{api.VerbAppInstall, "notes", api.AppSpec{AutoFailover: new(true)}, false},
 		{api.VerbAppInstall, "notes", api.AppSpec{On: "n1:/mnt"}, false},
 		{api.VerbAppInstall, "old", api.AppSpec{}, true},

@@ -121,7 +121,10 @@ func (c *Controller) settingsOf(record *plan.Record) *api.AppSpec {
 	}
 	if address := record.DisplayRelease().Address; address.Port != 0 {
 		settings.Host = address.Host
-		settings.Port = address.Port
+		settings.Plain = new(!address.HasIngress())
+		if *settings.Plain {
+			settings.Port = address.Port
+		}
 		settings.Cloudy = &address.Cloudy
 		settings.Domains = &address.Domains
 	}

@@ -7,7 +7,7 @@ import {badge, copyable, details, initial, opening, opens, said, translated, wai
 import {action, commands} from './actions.js';
 import {advisesLost, alternatives, problem} from './problems.js';
 import {choice, concernsLoss, lossesOf} from './losses.js';
-import {appAction, cancelAction, logAction, title} from './install.js';
+import {appAction, cancelAction, logAction, title, trust} from './install.js';
 
 export const questions = ['apps', 'members'];
 
@@ -21,8 +21,8 @@ export function progress({step, note, undoing, steps, steps_done}, name) {
     h('p', h('span', {role: 'status'}, word('app.step', step)), note && [': ', said(note)])];
 }
 
-function addresses({url, url_by_address: other}) {
-  return [url && (opens(url) ? h('p', h('bdi', url)) : copyable(url)),
+function addresses({url, url_by_address: other, settings}) {
+  return [url && (opens(url) ? h('p', h('bdi', url)) : copyable(url)), settings?.plain === false && trust(),
     other && other !== url && h('p.quiet', t('app.number'), ' ', opens(other) ? h('a', opening(other), other) : h('code', other))];
 }
 
@@ -66,11 +66,11 @@ export function condition(app) {
 }
 
 // orders returns the verbs that fit the state of an application: the next step, and the rare ones.
-function orders({state, update, folder, failed}) {
+function orders({state, update, folder, failed, https, settings}) {
   const rare = [folder && 'copy', folder && 'failover', 'move', 'remove', 'purge'];
   return new Map(Object.entries({
     available: [[!known.apps?.unknown && 'install'], []],
-    running: [[update && 'update'], ['stop', ...rare]],
+    running: [[update && 'update'], [https && settings?.plain && 'https', 'stop', ...rare]],
     down: [[failed?.verb === 'app-install' ? 'install' : update && 'update'], ['stop', ...rare]],
     stopped: [['start', update && 'update'], rare],
     removed: [['install'], ['purge']],

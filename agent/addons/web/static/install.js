@@ -19,7 +19,7 @@ function fields(verb, app, gap) {
   if (verb === 'failover') return [auto, own('failover_wait', 'name', {empty: t('app.same')}), own('max_loss', 'name', {empty: t('app.same')})];
   if (verb !== 'install' && verb !== 'update') return [];
   const asked = (app.questions ?? []).map(q => ({...q, text: translated(q.label) ?? q.key, empty: q.type === 'password' ? t('app.made') : ''}));
-  const announced = [own('host', 'name', {empty: app.name}), own('port', 'number'), own('cloudy', 'bool', {default: 'true'}), own('domains', 'bool')];
+  const announced = [own('host', 'name', {empty: app.name}), ...app.https ? [own('plain', 'bool')] : [], own('port', 'number'), own('cloudy', 'bool', {default: 'true'}), own('domains', 'bool')];
   if (app.state === 'available') return [...asked, own('on', 'choice', {choices: boards}), auto, ...announced];
   // The page does not know the answers of before. They stay unless others are given.
   const unknown = f => ({...f, default: '', ...f.type === 'bool' && {type: 'choice', choices: ['true', 'false'], bool: true}});
@@ -72,11 +72,14 @@ function consequences(plan) {
     h('div', {role: 'alert'}, notes('critical', plan.obstacles)), !plan.obstacles && !plan.steps?.length && h('p', t('app.nothing')));
 }
 
+// trust offers the CA of an application that is served by HTTPS.
+export const trust = () => h('p.quiet', t('app.trust'), ' ', h('a', {href: 'ca.crt'}, t('certificate')));
+
 // begun shows what a person needs to get in. The agent tells it only once.
-function begun(head, {logins, url}) {
+function begun(head, {logins, url, url_by_address: other}) {
   const line = (label, value) => h('div', h('p', label), copyable(value));
   present(head, [h('p', t('app.begun')), logins && h('p.note.warning', h('strong', t('app.once'))),
-    url && line(t('app.plan.url'), url), logins?.map(l => line(translated(l.label), l.value))]);
+    url && line(t('app.plan.url'), url), url && !other && trust(), logins?.map(l => line(translated(l.label), l.value))]);
 }
 
 const looks = plan => JSON.stringify({...plan, digest: ''});
@@ -91,7 +94,8 @@ export function goBack(head, {app: name, copy}, about) {
 function propose(verb, app, all, values = {}, agreed) {
   const label = t(`app.${verb}`);
   const head = `${label}: ${title(app)}`;
-  const request = {verb: `${namespaceVerbs.includes(verb) ? 'volume' : 'app'}-${verb === 'failover' ? 'copy' : verb}`, to: app.name, app: spec(all, values)};
+  const choices = values => verb === 'https' ? {plain: false} : spec(all, values);
+  const request = {verb: `${namespaceVerbs.includes(verb) ? 'volume' : 'app'}-${{failover: 'copy', https: 'update'}[verb] ?? verb}`, to: app.name, app: choices(values)};
   planned(head, request, ({app: plan}, give) => {
     if (verb === 'restore' && plan.copies) all = [copyField(plan.copies)];
     if (plan.backup_gap) all = fields(verb, app, true);
@@ -102,7 +106,7 @@ function propose(verb, app, all, values = {}, agreed) {
     if (ready && before && looks(before) === looks(plan)) return begin();
     function confirm(form) {
       const now = Object.fromEntries(all.map(f => [fieldName(f), form[fieldName(f)] ?? 'false'])); // a form leaves empty boxes out
-      if (ready && JSON.stringify(spec(all, now)) === JSON.stringify(request.app)) begin();
+      if (ready && JSON.stringify(choices(now)) === JSON.stringify(request.app)) begin();
       else propose(verb, app, all, now, ready && plan);
     }
     const rare = all.filter(f => verb === 'update' || verb === 'install' && f.own);
@@ -110,7 +114,7 @@ function propose(verb, app, all, values = {}, agreed) {
     present(head, [
       ready && before ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.${verb === 'restore' || isNamespace(app) && verb !== 'failover' ? 'volume' : 'app'}-${verb}`)),
       app.neighbours?.length > 0 && h('p.note.warning', t('app.neighbours', {names: list(app.neighbours.map(apart))})),
-      consequences(plan), all.filter(f => !rare.includes(f)).map(draw), all.length > 0 && facts(plan),
+      consequences(plan), all.filter(f => !rare.includes(f)).map(draw), (all.length > 0 || verb === 'https') && facts(plan),
       h('div', rare.length > 0 && h('details', {open: Boolean(plan.obstacles) || Object.keys(request.app).some(key => key !== 'answers')},
         h('summary', t('deploy.choose')), h('div.stack', rare.map(draw))),
       plan.makes && h('details', h('summary', t('app.plan.makes')), items(plan.makes))),
@@ -121,7 +125,7 @@ function propose(verb, app, all, values = {}, agreed) {
 // appAction returns the button of an order, or false for somebody who may not give it.
 export function appAction(verb, app) {
   const label = t(`app.${verb}`);
-  return may(['purge', 'restore', ...namespaceVerbs].includes(verb) || app.own && ['install', 'update'].includes(verb) ? 'admin' : 'operator') &&
+  return may(['purge', 'restore', ...namespaceVerbs].includes(verb) || app.own && ['install', 'update', 'https'].includes(verb) ? 'admin' : 'operator') &&
     button(label, () => propose(verb, app, fields(verb, app)), {'aria-label': `${label}: ${title(app)}`});
 }
 

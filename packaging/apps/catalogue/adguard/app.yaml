@@ -9,6 +9,7 @@ upstream: https://github.com/AdguardTeam/AdGuardHome
 icon: M3 4h18l-7 9v6l-4 2v-8z
 architectures: [amd64, arm64, arm]
 memory: 256Mi
+https: true
 data:
   owner: "1000:1000"
   folders: [conf, work]

@@ -9,6 +9,7 @@ upstream: https://github.com/9001/copyparty
 icon: M3 5h6l2 3h10v12H3z M12 17v-5 M9.5 14l2.5-2.5 2.5 2.5
 architectures: [amd64, arm64, arm]
 memory: 256Mi
+https: true
 data:
   owner: "1000:1000"
   folders: [files, config]

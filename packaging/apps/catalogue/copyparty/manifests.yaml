@@ -45,11 +45,16 @@ spec:
               user = os.environ["ADMIN_USER"]
               hasher = PWHash(argparse.Namespace(ah_alg="scrypt", ah_salt=salt))
               hashed = hasher.hash(user + ":" + os.environ["ADMIN_PASSWORD"])
+              # Unless it believes the ingress controller that the page is https, it refuses each login as cross-site.
+              # At a plain port a client could forge those headers.
+              behind_ingress = os.environ.get("APP_URL", "").startswith("https:")
+              proxy = "xff-src: lan\n  rproxy: -1" if behind_ingress else ""
               pathlib.Path("/run/copyparty/account.conf").write_text(f"""\
               [global]
                 usernames
                 ah-alg: scrypt
                 ah-salt: {salt}
+                {proxy}
               [accounts]
                 {user}: {hashed}
               [/]
@@ -88,7 +93,7 @@ spec:
             # copyparty sizes these by the board's memory, not by the limit below.
             - --th-mt=1
             - --th-ram-max=0.4
-            # Behind a node port all visitors share one address, so a ban shuts out everybody.
+            # Behind a node port or a load balancer all visitors share one address, so a ban shuts out everybody.
             - --ban-pw=9,5,5
             - --ban-pwc=no
             - --ban-403=no

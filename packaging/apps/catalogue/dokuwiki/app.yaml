@@ -9,6 +9,7 @@ upstream: https://www.dokuwiki.org
 icon: M12 7C10 5 6 5 3 5v13c3 0 7 0 9 2 2-2 6-2 9-2V5c-3 0-7 0-9 2v13
 architectures: [amd64, arm64]
 memory: 256Mi
+https: true
 data:
   owner: "1000:1000"
   folders: [storage]

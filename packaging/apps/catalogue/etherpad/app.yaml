@@ -9,6 +9,7 @@ upstream: https://etherpad.org
 icon: M13 3H4v18h14v-6 M8 8h3 M8 12h1 M12 16l1-4 6-7 3 3-6 7z
 architectures: [amd64, arm64]
 memory: 512Mi
+https: true
 data:
   owner: "5001:5001"
   folders: [var]

@@ -38,6 +38,8 @@ spec:
                 dbType: 'sqlite',
                 dbSettings: {filename: 'var/etherpad.sqlite'},
                 requireAuthentication: true,
+                // Only the ingress controller is believed about the scheme and the client.
+                trustProxy: (env.APP_URL ?? '').startsWith('https:'),
                 users: {
                   guest: {password: text(env.GUEST_PASSWORD), is_admin: false},
                   [env.ADMIN_USER]: {password: text(env.ADMIN_PASSWORD), is_admin: true},
@@ -48,7 +50,7 @@ spec:
                 enableMetrics: false,
                 updates: {tier: 'off'},
                 privacy: {updateCheck: false, pluginCatalog: false},
-                // Behind a node port all writers share one address, and so one allowance.
+                // Behind a node port or a load balancer all writers share one address, and so one allowance.
                 commitRateLimiting: {duration: 1, points: 100},
               };
               // Etherpad drops a comma before a closing bracket, even inside a text.

@@ -9,6 +9,7 @@ upstream: https://about.gitea.com
 icon: M7 7a2 2 0 1 0 0-4a2 2 0 0 0 0 4v10a2 2 0 1 0 0 4a2 2 0 0 0 0-4M17 9a2 2 0 1 0 0-4a2 2 0 0 0 0 4c0 4-10 2-10 7
 architectures: [amd64, arm64]
 memory: 256Mi
+https: true
 data:
   owner: "1000:1000"
   folders: [data, config]

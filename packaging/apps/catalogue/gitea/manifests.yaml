@@ -26,6 +26,20 @@ spec:
             - -ec
             - |
               cd /etc/gitea
+              # A master of release 8 sets no APP_URL.
+              url=${APP_URL:-http://$APP_HOST:$APP_PORT}
+              # ROOT_URL follows the address, unless a person has changed it. Release 8 has left no note of it.
+              was=$(cat address 2>/dev/null || echo 'http://[a-z0-9-]*\.local:[0-9]*')
+              if [ "$was" != "$url" ]; then
+                if [ -s app.ini ]; then
+                  (umask 077; sed "s|^ROOT_URL *= *$was/\$|ROOT_URL = $url/|" app.ini >app.ini.new)
+                  sync app.ini.new
+                  mv app.ini.new app.ini
+                fi
+                echo "$url" >address.new
+                sync address.new
+                mv address.new address
+              fi
               [ ! -e prepared ] || exit 0
               mkdir -p "$HOME" "$GITEA_CUSTOM" "$GITEA_TEMP" /var/lib/gitea/data
               # Written once, so that later changes by a person last.
@@ -40,8 +54,8 @@ spec:
               [server]
               APP_DATA_PATH = /var/lib/gitea
               DOMAIN = $APP_HOST
-              ROOT_URL = http://$APP_HOST:$APP_PORT/
-              ; People also open it by its number.
+              ROOT_URL = $url/
+              ; At a plain port people also open it by its number.
               PUBLIC_URL_DETECTION = auto
               START_SSH_SERVER = true
               SSH_LISTEN_PORT = 2222

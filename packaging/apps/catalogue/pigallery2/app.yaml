@@ -9,6 +9,7 @@ upstream: https://github.com/bpatrik/pigallery2
 icon: M3 4h18v16H3z M3 17l6-6 5 5 3-2 4 4 M15 8.5a1 1 0 1 0 2 0a1 1 0 1 0-2 0
 architectures: [amd64, arm64]
 memory: 1Gi
+https: true
 data:
   owner: "1000:1000"
   folders: [images, config, db, thumbnails]

@@ -9,6 +9,7 @@ upstream: https://syncthing.net
 icon: M4 8h15M15 4l4 4-4 4M20 16H5M9 12l-4 4 4 4
 architectures: [amd64, arm64, arm]
 memory: 128Mi
+https: true
 data:
   owner: "1000:1000"
   folders: [data]

@@ -122,10 +122,8 @@ func (o Object) NodePorts() []Port {
 
 // MainPort returns the port that users open: the first node port of the first Service that has one.
 func (f *Folder) MainPort() Port {
-	for _, object := range f.Objects {
-		if ports := object.NodePorts(); len(ports) > 0 {
-			return ports[0]
-		}
+	if service := mainService(f.Objects); service != nil {
+		return service.NodePorts()[0]
 	}
 	return Port{}
 }
@@ -180,6 +178,8 @@ func (f *Folder) check(m *mistakes, places []string) {
 		m.add(f.Name, "no manifest has a Deployment")
 	case mainPort.Name == "" || !consistsOf(mainPort.Name, lower+digits+"-"):
 		m.add(f.Name, "people open the first nodePort of a Service: give one, with the scheme as its name, such as http")
+	case f.HTTPS && (mainPort.Name != WebPort || mainService(f.Objects).ensureMap("spec")["type"] != "NodePort"):
+		m.add(infoFile, "https: the first nodePort must have the name %s, in a Service of the type NodePort", WebPort)
 	case requested > f.Memory:
 		m.add(infoFile, "memory: the containers request %d MB, which is more", requested>>20)
 	}
@@ -251,7 +251,7 @@ func (f *Folder) checkEnv(m *mistakes, where string, c Container) {
 	const password = true
 	for _, e := range c.Env {
 		plain := e.ValueFrom.ConfigMapKeyRef
-		builtIn := slices.Contains([]string{keyHost, keyAddress, keyPort}, plain.Key)
+		builtIn := slices.Contains([]string{keyHost, keyAddress, keyPort}, plain.Key) || (f.HTTPS && plain.Key == keyURL)
 		if plain.Name == Answers && !builtIn && !f.hasQuestion(plain.Key, !password) {
 			m.add(where, "the ConfigMap %s has no key %.40q", Answers, plain.Key)
 		}

@@ -187,7 +187,7 @@ func TestAnswers(t *testing.T) {
 func TestRender(t *testing.T) {
 	f, _ := readTexts(example(t))
 	sum, hostile := f.Checksum(), "\"'\n- ${x} $(y) {{z}}\r\n---\nkind: Pod"
-	objects := f.Render(map[string]string{"GREETING": hostile, "PASSWORD": `a"b $c`}, plan.Address{Host: "wall", Port: 30500}, "10.0.0.5")
+	objects := f.Render(map[string]string{"GREETING": hostile, "PASSWORD": `a"b $c`}, plan.Address{Host: "wall", Port: 30500}, "10.0.0.5", "")
 	if f.Checksum() != sum || len(objects) != 4 || !objects[3].IsDeployment() {
 		t.Fatalf("the folder has changed, or the Deployment is not last: %v", objects)
 	}
@@ -213,7 +213,7 @@ func FuzzRead(f *testing.F) {
 		}
 		if folder != nil {
 			answers, _ := folder.ResolveAnswers(nil, nil)
-			if _, err := json.Marshal(folder.Render(answers, plan.Address{}, "")); err != nil {
+			if _, err := json.Marshal(folder.Render(answers, plan.Address{}, "", "")); err != nil {
 				t.Fatal(err)
 			}
 		}

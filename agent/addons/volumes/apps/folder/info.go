@@ -28,6 +28,7 @@ type info struct {
 	Version, Licence, License, Upstream, Icon string
 	Architectures                             []string
 	Memory                                    string
+	HTTPS                                     bool
 	Data                                      struct {
 		Owner   string
 		Folders []string
@@ -107,6 +108,7 @@ func (f *Folder) readInfo(m *mistakes, file string, text []byte) {
 	f.Licence = cmp.Or(raw.Licence, raw.License)
 	f.Upstream = raw.Upstream
 	f.Icon = raw.Icon
+	f.HTTPS = raw.HTTPS
 	require("version", f.Version != "" && len(f.Version) <= 40, "give that of the application")
 	require("licence", f.Licence != "" && len(f.Licence) <= 80, "give its name, such as MIT")
 	require("upstream", strings.HasPrefix(f.Upstream, "http") && len(f.Upstream) <= maxWords, "give the address of the project's page")

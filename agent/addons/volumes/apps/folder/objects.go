@@ -20,6 +20,7 @@ const (
 	keyHost    = "APP_HOST"
 	keyAddress = "APP_ADDRESS"
 	keyPort    = "APP_PORT"
+	keyURL     = "APP_URL"
 )
 
 // Label has the name of the application on all its objects and pods.
@@ -105,9 +106,12 @@ func (o Object) SurvivesRemoval() bool {
 }
 
 // Render returns the objects to apply: a ConfigMap and a Secret with the answers, and the manifests with relevo's
-// labels and the chosen port. Deployments come last, when all that they need is there.
-func (f *Folder) Render(answers map[string]string, address plan.Address, vip string) []Object {
+// labels and the chosen port, or an Ingress of the given class. Deployments come last, when all that they need is there.
+func (f *Folder) Render(answers map[string]string, address plan.Address, vip, ingressClass string) []Object {
 	plain := map[string]any{keyHost: address.Host + ".local", keyAddress: vip, keyPort: strconv.Itoa(address.Port)}
+	if f.HTTPS { // Other applications can tell their URL from the host and the port.
+		plain[keyURL], _ = address.URLs(vip)
+	}
 	secret := map[string]any{}
 	for _, question := range f.Questions {
 		if question.Type == api.AskPassword {
@@ -131,11 +135,14 @@ func (f *Folder) Render(answers map[string]string, address plan.Address, vip str
 		if object.isService() {
 			f.announce(object, address)
 			for _, port := range mapsAt(object.ensureMap("spec"), "ports") {
-				if port["nodePort"] == mainPort {
+				if port["nodePort"] == mainPort && !address.HasIngress() {
 					port["nodePort"] = float64(address.Port)
 				}
 			}
 		}
+	}
+	if address.HasIngress() {
+		out = append(out, f.moveBehindIngress(mainService(out), address.Host+".local", ingressClass)...)
 	}
 	return append(out, deployments...)
 }

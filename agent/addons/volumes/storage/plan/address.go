@@ -10,6 +10,10 @@ const AppLabel = "relevo.dev/app"
 // Here is the value of the label on the one Node that has the data.
 const Here = "here"
 
+// HTTPSPort is the port of an application behind an Ingress. It is no node port, so Kubernetes refuses the update by
+// which a master of release 8 would open a plain one.
+const HTTPSPort = 443
+
 // Address tells where an application is found.
 type Address struct {
 	Scheme  string `json:"scheme"`
@@ -19,10 +23,17 @@ type Address struct {
 	Domains bool   `json:"domains,omitempty"`
 }
 
-// URLs returns the application's URL with its .local name, and with the virtual IP.
+// HasIngress reports whether the application is served by HTTPS through an Ingress. That has no field of its own, since
+// release 8 would drop it from the record.
+func (a Address) HasIngress() bool { return a.Scheme == "https" && a.Port == HTTPSPort }
+
+// URLs returns the application's URL with its .local name, and with the virtual IP. An Ingress answers only by name.
 func (a Address) URLs(vip string) (byName, byAddress string) {
 	if a.Port == 0 { // A protected namespace has none.
 		return "", ""
+	}
+	if a.HasIngress() {
+		return "https://" + a.Host + ".local", ""
 	}
 	port := ":" + strconv.Itoa(a.Port)
 	return a.Scheme + "://" + a.Host + ".local" + port, a.Scheme + "://" + vip + port

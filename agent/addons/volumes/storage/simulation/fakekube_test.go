@@ -352,7 +352,7 @@ func (w *world) kind() storage.Kind {
 	if w.isNamespace() {
 		return volumes.NewWorkload
 	}
-	return apps.NewWorkload
+	return apps.Kind(nil)
 }
 
 func (w *world) names() storage.Names {

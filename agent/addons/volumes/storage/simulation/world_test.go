@@ -168,7 +168,7 @@ func newWorld(t *testing.T, fault string) *world {
 		w.machines = append(w.machines, &machine{name: name, app: appName, root: dir + steps.Root, run: dir})
 		w.machine(name).putFile(device)
 	}
-	w.service = &storage.Service{Hosts: w, Log: slog.New(slog.DiscardHandler), Kinds: []storage.Kind{apps.NewWorkload, volumes.NewWorkload}}
+	w.service = &storage.Service{Hosts: w, Log: slog.New(slog.DiscardHandler), Kinds: []storage.Kind{apps.Kind(nil), volumes.NewWorkload}}
 	for _, h := range w.machines {
 		w.startLeases(h)
 	}

@@ -1,0 +1,175 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/volumes/apps/folder"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/kube"
+)
+
+const (
+	ingressesPath      = "/apis/networking.k8s.io/v1/ingresses"
+	ingressClassesPath = "/apis/networking.k8s.io/v1/ingressclasses"
+	traefikController  = "traefik.io/ingress-controller"
+	// controllerTimeout limits a connection to the ingress controller.
+	controllerTimeout = 2 * time.Second
+	// plainRisk says what a plain port costs.
+	plainRisk = "passwords cross the LAN unencrypted"
+)
+
+// ingressClass has the fields of an IngressClass that relevo reads.
+type ingressClass struct {
+	Metadata kube.ObjectMeta
+	Spec     struct{ Controller string }
+}
+
+// wantsHTTPS reports whether a release is to be served through an Ingress. An installed one keeps its kind of address
+// unless the owner says otherwise. To name a node port is to ask for it.
+func wantsHTTPS(spec *api.AppSpec, installed plan.Release, source *folder.Folder) bool {
+	switch {
+	case spec.Plain != nil:
+		return !*spec.Plain
+	case spec.Port != 0:
+		return false
+	case installed.Number != neverInstalled:
+		return installed.Address.HasIngress() && source.MainPort().Name == folder.WebPort
+	}
+	return source.HTTPS
+}
+
+// lacksHTTPS reports whether a member could become a master of release 8. That announces no Ingress by mDNS, so the
+// application would lose its only address.
+func lacksHTTPS(member gossip.Member) bool {
+	return member.Tags[cluster.TagCandidate] != "" && member.Tags[cluster.TagRelease] == ""
+}
+
+// checkMasterHasHTTPS fails if an order may need HTTPS, and the master runs release 8. That master would open a plain
+// port without saying so.
+func (c *Catalogue) checkMasterHasHTTPS(ctx context.Context, order api.Order, source *folder.Folder) error {
+	spec := cmp.Or(order.App, &api.AppSpec{})
+	keepsAddress := order.Verb == api.VerbAppUpdate && spec.Plain == nil
+	if keepsAddress || !wantsHTTPS(spec, plan.Release{}, source) {
+		return nil
+	}
+	master, err := c.cluster.Master(ctx)
+	if member, _ := c.cluster.Member(master); err == nil && lacksHTTPS(member) {
+		return errors.New("HTTPS needs a newer relevo on the master, " + master + ": upgrade it; or add --plain, so that " + plainRisk)
+	}
+	return err
+}
+
+// planHTTPS returns the IngressClass for the next release. Where HTTPS is not possible it refuses, and offers a plain port.
+func (d *draft) planHTTPS(ctx context.Context) (string, error) {
+	switch {
+	case d.Request.App.Port != 0:
+		d.Refuse("--port chooses a plain port, and HTTPS has none: leave one of the two out")
+	case d.source.MainPort().Name != folder.WebPort:
+		d.Refuse("%s is not opened by HTTP, so it keeps its port: leave --https out", d.Record.Name)
+	case !d.source.HTTPS:
+		d.Refuse("its app.yaml lacks `https: true`: add that, or upgrade relevo-apps on this host; with --plain %s", plainRisk)
+	}
+	if d.Refused() {
+		return "", nil
+	}
+	var classes struct{ Items []ingressClass }
+	if err := d.Kube.Get(ctx, ingressClassesPath, &classes); err != nil {
+		return "", err
+	}
+	if why := d.whyNoHTTPS(ctx, classes.Items); why != "" {
+		d.Refuse("HTTPS needs %s; or choose a plain port with --plain, where %s", why, plainRisk)
+		return "", nil
+	}
+	class := chooseClass(classes.Items)
+	if class.Spec.Controller != traefikController {
+		d.Warn("relevo does not know whether the ingress controller " + class.Metadata.Name + " keeps it off plain HTTP: " +
+			"check that http://" + d.NextRelease.Address.Host + ".local redirects or fails")
+	}
+	return class.Metadata.Name, nil
+}
+
+// whyNoHTTPS returns what the cluster lacks for HTTPS, or "".
+func (d *draft) whyNoHTTPS(ctx context.Context, classes []ingressClass) string {
+	if len(classes) == 0 {
+		return "an ingress controller, and this cluster has no IngressClass: install one"
+	}
+	if d.Record.Release.Address.HasIngress() { // A controller that is down for now must not prevent an update.
+		return ""
+	}
+	members := d.Hosts.KnownMembers()
+	if i := slices.IndexFunc(members, lacksHTTPS); i >= 0 {
+		return "a newer relevo on " + members[i].Node + ", which may become the master: upgrade it"
+	}
+	address := net.JoinHostPort(d.VIP, strconv.Itoa(plan.HTTPSPort))
+	if err := d.Hosts.ProbeTCP(ctx, address, controllerTimeout); err != nil {
+		return "the ingress controller at " + address + ", where nothing answers: check its pods and its Service"
+	}
+	return ""
+}
+
+// chooseClass returns the default class, else Traefik's, else the first. There must be one.
+func chooseClass(classes []ingressClass) ingressClass {
+	isDefault := func(c ingressClass) bool {
+		return c.Metadata.Annotations["ingressclass.kubernetes.io/is-default-class"] == "true"
+	}
+	if i := slices.IndexFunc(classes, isDefault); i >= 0 {
+		return classes[i]
+	}
+	return classes[max(0, slices.IndexFunc(classes, func(c ingressClass) bool { return c.Spec.Controller == traefikController }))]
+}
+
+// describeAddress warns of a plain web port, and of a change between that and HTTPS.
+func (d *draft) describeAddress() {
+	before := d.Record.Release.Address
+	next := d.NextRelease.Address
+	if d.Record.Release.Number != neverInstalled && before.HasIngress() != next.HasIngress() {
+		url, _ := before.URLs(d.VIP)
+		d.Warn(url + " stops working: change it in bookmarks and clients")
+	}
+	switch {
+	case next.HasIngress() && !before.HasIngress():
+		d.Warn("it answers only by its name, so clients need mDNS")
+	case next.Scheme == folder.WebPort && d.source.HTTPS:
+		d.Warn(fmt.Sprintf("at its plain port %s; with an ingress controller, `sudo relevo app update %s --https` ends that",
+			plainRisk, d.Record.Name))
+	case next.Scheme == folder.WebPort:
+		d.Warn("at its plain port " + plainRisk)
+	}
+}
+
+// checkIngressHost refuses a name that another Ingress has. At a plain port it may share that with one of the owner's.
+func (d *draft) checkIngressHost(ctx context.Context, address plan.Address) error {
+	before := d.Record.Release.Address
+	if !d.Record.Removed && before.Host == address.Host && before.HasIngress() == address.HasIngress() {
+		return nil // The owner may have added a route for it since, such as a redirection.
+	}
+	var ingresses struct {
+		Items []struct {
+			Metadata kube.ObjectMeta
+			Spec     struct{ Rules []struct{ Host string } }
+		}
+	}
+	err := d.Kube.Get(ctx, ingressesPath, &ingresses)
+	for _, ingress := range ingresses.Items {
+		meta := ingress.Metadata
+		ofApplication := meta.Name == folder.Web && meta.Labels[folder.Label] != ""
+		isOwn := ofApplication && meta.Namespace == folder.Namespace(d.Record.Name)
+		if isOwn || (!ofApplication && !address.HasIngress()) {
+			continue
+		}
+		if slices.Contains(ingress.Spec.Rules, struct{ Host string }{address.Host + ".local"}) {
+			d.Refuse("%s.local is the name of the Ingress %s/%s: choose another with --host", address.Host, meta.Namespace, meta.Name)
+		}
+	}
+	return err
+}

@@ -1,0 +1,152 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"relevo.dev/relevo/agent/addons/volumes/apps/folder"
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
+	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
+)
+
+// fakeKube keeps objects as JSON, by their path.
+type fakeKube struct {
+	storage.Kubernetes
+	objects       map[string]string
+	reads, writes int
+}
+
+func (k *fakeKube) Get(_ context.Context, path string, into any) error {
+	k.reads++
+	return json.Unmarshal([]byte(cmp.Or(k.objects[path], "{}")), into)
+}
+
+func (k *fakeKube) Apply(_ context.Context, path string, object any) error {
+	k.writes++
+	text, err := json.Marshal(object)
+	k.objects[path] = string(text)
+	return err
+}
+
+func (k *fakeKube) Delete(_ context.Context, path string) error {
+	delete(k.objects, path)
+	return nil
+}
+
+func (*fakeKube) Conflicts(context.Context, string, any) ([]string, error) { return nil, nil }
+
+func (*fakeKube) ListPath(_ context.Context, namespace, _, kind string) (string, error) {
+	return namespace + "/" + kind, nil
+}
+
+type fakeHosts struct {
+	storage.Hosts
+	members  []gossip.Member
+	probeErr error
+	ahead    time.Duration // of the cluster's clock
+}
+
+func (h *fakeHosts) Now() time.Time                                        { return time.Now().Add(h.ahead) }
+func (h *fakeHosts) KnownMembers() []gossip.Member                         { return h.members }
+func (*fakeHosts) Member(string) (gossip.Member, bool)                     { return gossip.Member{}, false }
+func (h *fakeHosts) ProbeTCP(context.Context, string, time.Duration) error { return h.probeErr }
+
+func TestPlanOfAddress(t *testing.T) {
+	const (
+		traefik = `{"metadata": {"name": "traefik"}, "spec": {"controller": "traefik.io/ingress-controller"}}`
+		other   = `{"metadata": {"name": "other"}}`
+		marked  = `{"metadata": {"name": "marked", "annotations": {"ingressclass.kubernetes.io/is-default-class": "true"}}}`
+		owners  = `{"metadata": {"name": "git", "namespace": "default"}, "spec": {"rules": [{"host": "gitea.local"}]}}`
+		apps    = `{"metadata": {"name": "relevo-web", "namespace": "app-x", "labels": {"relevo.dev/app": "x"}}, "spec": {"rules": [{"host": "gitea.local"}]}}`
+	)
+	plain := plan.Address{Scheme: "http", Host: "gitea", Port: 30500}
+	secure := plan.Address{Scheme: "https", Host: "gitea", Port: plan.HTTPSPort}
+	toHTTPS := api.AppSpec{Plain: new(false)}
+	toPlain := api.AppSpec{Plain: new(true)}
+	release8 := []gossip.Member{{Node: "n2", Tags: map[string]string{cluster.TagCandidate: "1"}}}
+	for name, c := range map[string]struct {
+		app, classes, ingresses string
+		installed               plan.Address
+		spec                    api.AppSpec
+		hosts                   fakeHosts
+		undeclared              bool
+		url                     string // "" = refused
+		says                    string
+	}{
+		"new":                          {classes: other + "," + traefik, url: "https://gitea.local", says: `"ingressClassName":"traefik"`},
+		"another default class":        {classes: traefik + "," + marked, url: "https://gitea.local", says: "whether the ingress controller marked keeps"},
+		"no controller":                {says: "--plain, where passwords cross the LAN unencrypted"},
+		"no answer":                    {classes: traefik, hosts: fakeHosts{probeErr: errors.New("refused")}, says: "192.0.2.1:443, where nothing answers"},
+		"a candidate of release 8":     {classes: traefik, hosts: fakeHosts{members: release8}, says: "a newer relevo on n2"},
+		"plain":                        {classes: traefik, spec: toPlain, url: "http://gitea.local:30081", says: plainRisk},
+		"a port":                       {spec: api.AppSpec{Port: 30600}, url: "http://gitea.local:30600", says: plainRisk},
+		"a port, and HTTPS":            {classes: traefik, spec: api.AppSpec{Port: 30600, Plain: new(false)}, says: "leave one of the two out"},
+		"the port of HTTPS":            {spec: api.AppSpec{Port: 443}, says: "not a node port"},
+		"not HTTP":                     {app: "mosquitto", classes: traefik, url: "mqtt://mosquitto.local:31883"},
+		"not HTTP, and HTTPS":          {app: "mosquitto", classes: traefik, spec: toHTTPS, says: "not opened by HTTP"},
+		"a folder without the key":     {classes: traefik, undeclared: true, url: "http://gitea.local:30081", says: plainRisk},
+		"an update of a plain one":     {classes: traefik, installed: plain, url: "http://gitea.local:30500", says: "update gitea --https"},
+		"conversion":                   {classes: traefik, installed: plain, spec: toHTTPS, url: "https://gitea.local", says: "http://gitea.local:30500 stops working"},
+		"an update, controller down":   {classes: traefik, installed: secure, hosts: fakeHosts{probeErr: errors.New("refused")}, url: "https://gitea.local"},
+		"an update from an old folder": {classes: traefik, installed: secure, undeclared: true, says: "lacks `https: true`"},
+		"back":                         {installed: secure, spec: toPlain, url: "http://gitea.local:30081", says: "https://gitea.local stops working"},
+		"the owner's name":             {classes: traefik, ingresses: owners, says: "the Ingress default/git"},
+		"the owner's name, plain":      {ingresses: owners, spec: toPlain, url: "http://gitea.local:30081"},
+		"the owner has added a route":  {classes: traefik, ingresses: owners, installed: secure, url: "https://gitea.local"},
+		"an application's name, plain": {ingresses: apps, spec: toPlain, says: "the Ingress app-x/relevo-web"},
+	} {
+		source, err := folder.Shelf{Catalogue: "../../../../packaging/apps/catalogue"}.Find(cmp.Or(c.app, "gitea"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		source.HTTPS = source.HTTPS && !c.undeclared
+		client := &fakeKube{objects: map[string]string{
+			ingressClassesPath: `{"items": [` + c.classes + `]}`,
+			ingressesPath:      `{"items": [` + c.ingresses + `]}`,
+		}}
+		stored := &storage.Stored{Record: plan.Record{Name: source.Name}}
+		if c.installed.Port != 0 {
+			stored.ResourceVersion = "1"
+			stored.Release = plan.Release{Number: 1, Address: c.installed}
+		}
+		controller := storage.NewController(t.Context(), &c.hosts, client, "192.0.2.1", Kind(nil))
+		d := &draft{
+			Draft:    controller.NewTask(stored).NewDraft(storage.Request{Order: api.Order{To: source.Name, App: &c.spec}}),
+			workload: Kind(nil)(controller.Env()).(*workload),
+			source:   source,
+		}
+		if err := d.planRelease(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		url := ""
+		if !d.Refused() {
+			url, _ = d.NextRelease.Address.URLs(d.VIP)
+		}
+		objects, _ := json.Marshal(d.objects)
+		said := strings.Join(append(d.Plan.Obstacles, d.Plan.Warnings...), "\n")
+		if url != c.url || !strings.Contains(said+string(objects), c.says) {
+			t.Errorf("%s: %q, and %q; want %q, and %q", name, url, said, c.url, c.says)
+		}
+	}
+}
+
+func TestCertificateGoesWithIngress(t *testing.T) {
+	client := &fakeKube{objects: map[string]string{certificatePath("wiki"): "{}"}}
+	objects := []folder.Object{folder.NewObject("wiki", "networking.k8s.io/v1", "Ingress", folder.Web, folder.Object{})}
+	current := &task{&storage.Task{Kube: client, Record: &plan.Record{Name: "wiki", Release: plan.Release{Number: 1}}}}
+	err := errors.Join(saveRelease(t.Context(), client, "wiki", 1, objects), current.prune(t.Context(), objects))
+	if err != nil || client.objects[certificatePath("wiki")] == "" {
+		t.Errorf("an update has deleted the certificate: %v", err)
+	}
+	if err := current.prune(t.Context(), nil); err != nil || client.objects[certificatePath("wiki")] != "" {
+		t.Errorf("a removal has left the certificate: %v", err)
+	}
+}
