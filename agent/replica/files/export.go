@@ -42,6 +42,7 @@ func export(man *Manifest, read func(*Entry) ([]byte, error)) (result Export, er
 
 // ExportMirror reads a standby's copy of the identity from dir into memory, after verifying its checksums.
 func ExportMirror(dir string, roots []string) (Export, error) {
+	defer pin(dir)()
 	man, err := loadVerified(dir, roots)
 	if err != nil {
 		return Export{}, err

@@ -38,6 +38,7 @@ var oldestModTime = time.Unix(0, 0)
 // left alone, except for those that the control plane would apply, which are moved to AsideDir. Install may be called
 // again at any time.
 func Install(ctx context.Context, dir string, spec Spec) (Installed, error) {
+	defer pin(dir)()
 	man, err := loadVerified(dir, spec.Roots)
 	if err != nil {
 		return Installed{}, fmt.Errorf("install the identity: %w", err)

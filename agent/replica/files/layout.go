@@ -12,6 +12,7 @@ import (
 // creates: /etc/x becomes <under>/etc/x. The files belong to this process (mode 0600, directories 0700) and are dated
 // 1970, see oldestModTime. They are meant for inspection and for rehearsals.
 func LayOut(dir string, roots []string, under string) error {
+	defer pin(dir)()
 	man, err := loadVerified(dir, roots)
 	if err != nil {
 		return fmt.Errorf("lay out the identity: %w", err)

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/util/durable"
@@ -33,6 +34,7 @@ type Mirror struct {
 	// fromBackup means that the files come from a backup. Damaged files are then accepted, because the backup may be
 	// all that is left.
 	fromBackup bool
+	untidy     atomic.Bool // files of an earlier manifest are left
 
 	mu       sync.Mutex
 	manifest *Manifest
@@ -99,7 +101,13 @@ func (m *Mirror) Expire() error {
 	m.mu.Lock()
 	man := m.manifest
 	m.mu.Unlock()
-	if man == nil || !man.hasExpiredKept(m.now()) {
+	if man == nil {
+		return nil
+	}
+	if !man.hasExpiredKept(m.now()) {
+		if m.untidy.Load() {
+			return m.tidy(man)
+		}
 		return nil
 	}
 	next := *man
@@ -123,6 +131,15 @@ func (m *Mirror) replaceManifest(man *Manifest) error {
 		return fmt.Errorf("mirror the identity: %w", err)
 	}
 	m.setManifest(man)
+	return m.tidy(man)
+}
+
+// tidy removes the stored files that man does not list, or leaves that to [Mirror.Expire] while they are pinned.
+func (m *Mirror) tidy(man *Manifest) error {
+	pinned := isPinned(m.dir)
+	if m.untidy.Store(pinned); pinned {
+		return nil
+	}
 	keep := map[string]bool{}
 	for _, e := range man.Entries {
 		keep[e.SHA256] = true

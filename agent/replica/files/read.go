@@ -8,6 +8,7 @@ import (
 // ForEachFile calls visit for every file of at most limit bytes in the standby's copy of the identity in dir, with the
 // file's path on the master, until visit returns an error. The error is fs.ErrNotExist if there is no copy.
 func ForEachFile(dir string, roots []string, limit int64, visit func(path string, data []byte) error) error {
+	defer pin(dir)()
 	man, err := loadVerified(dir, roots)
 	if err != nil {
 		return err
