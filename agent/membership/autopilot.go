@@ -25,7 +25,8 @@ func (m *Manager) TendVoters(ctx context.Context, members []gossip.Member, since
 		return
 	}
 	servers, err := m.cluster.Quorum.Servers()
-	if err != nil {
+	// Between the two steps of a removal, two voters may be left. The arbiter could then lose its vote, and the second step.
+	if err != nil || m.expelling.Load() > 0 {
 		return
 	}
 	peers, left := m.PlanInput(servers, members, since)

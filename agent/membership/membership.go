@@ -61,6 +61,7 @@ type Manager struct {
 
 	tend       chan struct{} // wakes the autopilot
 	stopping   atomic.Bool   // the agent stops
+	expelling  atomic.Int32  // removals under way
 	movingVote wait.Mutex
 
 	mu           sync.Mutex

@@ -76,6 +76,8 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 // expel takes the vote of a member, and has all others refuse it. The vote goes first. Its replacement may
 // turn out to be away, too: then the cluster would wait for more votes than there are.
 func (m *Manager) expel(ctx context.Context, c quorum.Command) error {
+	m.expelling.Add(1)
+	defer m.expelling.Add(-1)
 	if m.cluster.IsVoter(c.Node) {
 		if err := m.majorityWithout(c.Node); err != nil {
 			return err
