@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -85,7 +86,9 @@ type Announcements struct {
 	declared      map[string]Service // as the caller declared them
 	offers        map[string]offer   // the declared services that can be announced
 	refused       map[string]string  // why the rest cannot
-	handedOver    map[string]bool    // keys that are withdrawn without a goodbye
+	declaredHosts map[string]netip.Addr
+	claims        map[string]*hostClaim // by label in lower case
+	handedOver    map[string]bool       // keys that are withdrawn without a goodbye
 	status        map[string]status
 	names         map[string]assignedName // what is announced
 	previousNames map[string]assignedName // the names that the previous backend used
@@ -102,6 +105,7 @@ func New(cfg Config) *Announcements {
 	a := &Announcements{
 		cfg:           cfg,
 		found:         newFoundServices(),
+		claims:        map[string]*hostClaim{},
 		handedOver:    map[string]bool{},
 		status:        map[string]status{},
 		names:         map[string]assignedName{},
@@ -139,8 +143,7 @@ func (a *Announcements) Publish(want map[string]Service) {
 	}
 	keepOffered(a.status, a.offers)
 	keepOffered(a.names, a.offers)
-	signal(a.offersChanged)
-	signal(a.found.changes)
+	a.updateClaims()
 }
 
 // keepOffered deletes the entries of byKey whose key is not in offers.
@@ -192,6 +195,9 @@ func (a *Announcements) statusOf(key string) status {
 	if !offered {
 		return status{Refused, a.declared[key].Name, a.refused[key]}
 	}
+	if a.claims[foldName(o.Host)].isTaken() {
+		return status{Refused, o.Name, "another device has the host name " + o.Host + ".local"}
+	}
 	current, ok := a.status[key]
 	if !ok {
 		current = status{Waiting, o.Name, a.waitReason}
@@ -242,10 +248,21 @@ func (a *Announcements) Backend() string {
 
 // The methods below are for the backends.
 
+// currentOffers returns the offers to announce now.
 func (a *Announcements) currentOffers() map[string]offer {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.offers // replaced at each change, never modified
+	offers := maps.Clone(a.offers)
+	maps.DeleteFunc(offers, func(_ string, o offer) bool { return a.isContested(o) })
+	return offers
+}
+
+// currentOffer returns one offer, and whether it is still declared.
+func (a *Announcements) currentOffer(key string) (offer, bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	o, ok := a.offers[key]
+	return o, ok
 }
 
 // takeHandedOver reports, once, whether a service that is being withdrawn goes on at another host.

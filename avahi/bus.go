@@ -31,7 +31,7 @@ const (
 	protoIPv6        = int32(1)
 	defaultDomain    = "" // .local
 	noFlags          = uint32(0)
-	flagNoReverse    = uint32(16)     // AVAHI_PUBLISH_NO_REVERSE: the address may already have a name
+	flagUnique       = uint32(1)      // AVAHI_PUBLISH_UNIQUE
 	flagsSilent      = uint32(64 | 4) // AVAHI_PUBLISH_UPDATE, _NO_ANNOUNCE
 	flagsLocal       = uint32(8 | 16) // AVAHI_LOOKUP_RESULT_LOCAL, _OUR_OWN
 )

@@ -50,14 +50,14 @@ func (d *daemon) run(ctx context.Context) {
 	}
 }
 
-// longestBackoff limits the result of backoff.
+// longestBackoff limits the pause before a call to avahi-daemon is tried again.
 const longestBackoff = 4 * time.Minute
 
-// backoff returns the pause before a retry: first, doubled for each earlier failure.
+// backoff returns the pause before a retry: first, doubled for each earlier failure, up to longest.
 // It takes up to a quarter off at random, because hosts that boot together also fail together.
-func backoff(first time.Duration, failures int) time.Duration {
-	const maxDoublings = 10 // keeps the shift from overflowing
-	pause := min(first<<min(failures, maxDoublings), longestBackoff)
+func backoff(first, longest time.Duration, failures int) time.Duration {
+	const maxDoublings = 16 // keeps the shift from overflowing
+	pause := min(first<<min(failures, maxDoublings), longest)
 	return pause - rand.N(pause/4)
 }
 

@@ -285,14 +285,21 @@ func TestVirtualHost(t *testing.T) {
 		av.taken()
 		b.Publish(map[string]Service{"x": vip("X", "10.0.0.51"), "y": vip("Y", "10.0.0.51")})
 		after(time.Second)
-		wantCalls(t, "another address", av.taken(), map[string]int{"Reset": 1, "AddAddress": 1, "Commit": 1})
+		wantCalls(t, "another address", av.taken(), map[string]int{"Reset": 1, "AddRecord": 1, "Commit": 1})
 		wantList(t, "announced", av.announced()[2:], "home-vip.local=10.0.0.51")
 
-		// Another host claims the label: the services follow to the next one.
+		// Another host claims the label: it is left to that host, and no service leads there.
 		av.others(fakeService{name: "home-vip", typ: ".local"})
 		b.Publish(map[string]Service{"x": vip("X", "10.0.0.52"), "y": vip("Y", "10.0.0.52")})
 		after(5 * time.Second)
-		wantList(t, "announced", av.announced(), "X _http._tcp 80  at home-vip-2.local", "Y _http._tcp 80  at home-vip-2.local", "home-vip-2.local=10.0.0.52")
+		wantList(t, "announced", av.announced())
+		wantList(t, "stands", stands(b), "x refused X", "y refused Y")
+		wantList(t, "taken", slices.Collect(maps.Keys(b.TakenHosts())), "home-vip")
+
+		av.withdrawn("home-vip", ".local")
+		after(10 * time.Second)
+		wantList(t, "announced", av.announced(), "X _http._tcp 80  at home-vip.local", "Y _http._tcp 80  at home-vip.local", "home-vip.local=10.0.0.52")
+		wantList(t, "taken", slices.Collect(maps.Keys(b.TakenHosts())))
 		b.Publish(nil)
 		after(time.Second)
 		if n := av.count("groups"); n != 0 {

@@ -6,9 +6,11 @@
 // ([Announcements.Publish]). They announce it, report the state of each service
 // ([Announcements.Published]), and send nothing while nothing changes. The caller asks for types of
 // services ([Announcements.Browse]), and gets a bounded list of those found ([Announcements.Found]).
+// [Announcements.PublishHosts] declares host names that need no service.
 //
 //	service.go    which services can be announced
 //	offers.go     turns the declared set into offers: valid services with unique names
+//	hosts.go      host labels, and which of them another device has
 //	plan.go       the steps from what is announced to what should be
 //	names.go      names: cut, numbered, escaped, made printable
 //	types.go      service types, and what people call them
@@ -24,6 +26,7 @@
 //	grandcat.go   adapts the library for multicast DNS
 //	rounds.go     finds services without avahi-daemon
 //	responder.go  sends answers for host names and subtypes without avahi-daemon
+//	probe.go      asks whether host labels are free without avahi-daemon
 //	answers.go    builds the DNS records and packets for the responder
 //	links.go      the interfaces and addresses to use without avahi-daemon
 //

@@ -3,6 +3,7 @@ package avahi
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/godbus/dbus/v5"
+	"github.com/miekg/dns"
 )
 
 // fakeAvahi is an avahi-daemon on a fakeBus. Where it matters it behaves like 0.8: states,
@@ -159,8 +161,6 @@ func (f *fakeAvahi) server(c *busClient, m call) {
 		c.reply(m, path)
 	case "GetAlternativeServiceName":
 		c.reply(m, alternativeName(m.body[0].(string)))
-	case "GetAlternativeHostName":
-		c.reply(m, m.body[0].(string)+"-2")
 	case "ServiceTypeBrowserNew":
 		path := f.object("ServiceTypeBrowser")
 		f.viewers[string(path)] = fakeViewer{owner: c, kind: "types"}
@@ -236,14 +236,18 @@ func (f *fakeAvahi) group(c *busClient, m call) {
 		s := g.services[arg(3)+arg(4)]
 		s.subtypes = append(s.subtypes, arg(6))
 		g.services[arg(3)+arg(4)] = s
-	case "AddAddress":
+	case "AddRecord":
+		addr, isAddr := netip.AddrFromSlice(m.body[7].([]byte))
+		if m.body[5] == dns.TypePTR || !isAddr {
+			break
+		}
 		for _, o := range f.groups {
 			if _, ok := o.hosts[arg(3)]; ok {
 				c.fail(m, busName+".CollisionError")
 				return
 			}
 		}
-		g.hosts[arg(3)] = arg(4)
+		g.hosts[arg(3)] = addr.String()
 	case "UpdateServiceTxt":
 		s := g.services[arg(3)+arg(4)]
 		s.txt = nil

@@ -90,6 +90,17 @@ func (f *fakeMDNS) newResponder([]net.Interface) (responder, error) {
 
 type fakeHosts struct{ f *fakeMDNS }
 
+func (h fakeHosts) probe(ctx context.Context, hosts map[string]netip.Addr) map[string]bool {
+	sleep(ctx, probes*probeAnswerInterval)
+	taken := map[string]bool{}
+	h.f.set(func() {
+		for _, e := range h.f.lan {
+			taken[e.Host] = hosts[e.Host] != e.Addr
+		}
+	})
+	return taken
+}
+
 func (h fakeHosts) setHosts(m map[string][]netip.Addr) { h.f.set(func() { h.f.hosts = m }) }
 func (h fakeHosts) setSubtypes(m map[string][]string) {
 	h.f.set(func() { h.f.subtypes = m })

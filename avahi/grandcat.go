@@ -26,6 +26,8 @@ type mdns interface {
 
 // responder answers queries for host labels and subtypes, which the library does not.
 type responder interface {
+	// probe asks the LAN for host labels, and returns those that another device has.
+	probe(ctx context.Context, hosts map[string]netip.Addr) (taken map[string]bool)
 	// setHosts declares the addresses of each host label.
 	setHosts(hosts map[string][]netip.Addr)
 	// setSubtypes declares the services of each subtype, both as names in DNS without .local.

@@ -51,7 +51,7 @@ const (
 	serviceKeyPrefix = "s"
 )
 
-// isHostLabel reports whether the offer was made by withHostLabels for a host label, and is no service.
+// isHostLabel reports whether the offer stands for a host label, and is no service.
 func (o offer) isHostLabel() bool { return o.Type == "" }
 
 func newGroups(conn *bus, announcements *Announcements) *groups {
@@ -64,18 +64,16 @@ func newGroups(conn *bus, announcements *Announcements) *groups {
 	}
 }
 
-// withHostLabels returns the offers by the keys of their groups, and adds an offer for each host label that has an address.
-func withHostLabels(offers map[string]offer) map[string]offer {
-	byGroupKey := make(map[string]offer, len(offers))
-	for key, o := range offers {
-		if o.Addr.IsValid() {
-			label := hostKeyPrefix + foldName(o.Host)
-			// Of several spellings of a label the smallest wins, so that the order of the map does not matter.
-			if other, ok := byGroupKey[label]; !ok || o.Host < other.Name {
-				byGroupKey[label] = offer{Service: Service{Name: o.Host, Addr: o.Addr}}
-			}
-			o.Addr = netip.Addr{} // a service stays the same if the address of its host changes
-		}
+// wanted returns the services and the host labels to announce, by the keys of their groups.
+func (gs *groups) wanted() map[string]offer {
+	byGroupKey := map[string]offer{}
+	held, unchecked := gs.announcements.currentHosts()
+	maps.Copy(held, unchecked)
+	for label, addr := range held {
+		byGroupKey[hostKeyPrefix+label] = offer{Service: Service{Name: label, Addr: addr}}
+	}
+	for key, o := range gs.announcements.currentOffers() {
+		o.Addr = netip.Addr{} // a service stays the same if the address of its host changes
 		byGroupKey[serviceKeyPrefix+key] = o
 	}
 	return byGroupKey
@@ -84,7 +82,7 @@ func withHostLabels(offers map[string]offer) map[string]offer {
 // reconcile announces and withdraws until avahi-daemon has what is wanted. It records what
 // avahi-daemon refuses. An error means that avahi-daemon does not answer at all.
 func (gs *groups) reconcile(ctx context.Context) error {
-	want := withHostLabels(gs.announcements.currentOffers())
+	want := gs.wanted()
 	for key, o := range gs.refused {
 		if w, ok := want[key]; ok && w.same(o) {
 			delete(want, key)
@@ -166,7 +164,7 @@ func (gs *groups) fillAndCommit(ctx context.Context, g *group, o offer) error {
 		switch errName := avahiErrorName(err); {
 		case err == nil:
 			g.offer = o
-			g.probeDeadline = time.Now().Add(backoff(probeLimit, g.stuckProbes))
+			g.probeDeadline = time.Now().Add(backoff(probeLimit, longestBackoff, g.stuckProbes))
 			gs.setStatus(g, status{Waiting, g.name, probingReason})
 			return nil
 		case errName == "":
@@ -186,13 +184,18 @@ func (gs *groups) fillAndCommit(ctx context.Context, g *group, o offer) error {
 // addRecords adds the records of an offer to its group: the address of a host label, or a service with its subtypes.
 func (gs *groups) addRecords(ctx context.Context, g *group, o offer) error {
 	if o.isHostLabel() {
-		proto := protoIPv4
+		proto, typ := protoIPv4, dns.TypeA
 		if o.Addr.Is6() {
-			proto = protoIPv6
+			proto, typ = protoIPv6, dns.TypeAAAA
 		}
-		return gs.callGroup(ctx, g, "AddAddress", anyInterface, proto, flagNoReverse, g.name+".local", o.Addr.String())
+		// AddAddress would add a second address to a name that this host has already, such as its own.
+		return gs.callGroup(ctx, g, "AddRecord", anyInterface, proto, flagUnique,
+			g.name+".local", uint16(dns.ClassINET), typ, uint32(hostTTL), o.Addr.AsSlice())
 	}
-	host := gs.targetHost(o)
+	host := "" // this host's own name
+	if o.Host != "" {
+		host = o.Host + ".local"
+	}
 	err := gs.callGroup(ctx, g, "AddService", anyInterface, anyProtocol, noFlags,
 		g.name, o.Type, defaultDomain, host, uint16(o.Port), txtBytes(o.TXT))
 	if err != nil {
@@ -206,17 +209,6 @@ func (gs *groups) addRecords(ctx context.Context, g *group, o offer) error {
 		}
 	}
 	return nil
-}
-
-// targetHost returns the host name that a service points to, or "" for this host's own name.
-func (gs *groups) targetHost(o offer) string {
-	if o.Host == "" {
-		return ""
-	}
-	if label := gs.byKey[hostKeyPrefix+foldName(o.Host)]; label != nil {
-		return label.name + ".local" // it may have been renamed after a collision
-	}
-	return o.Host + ".local"
 }
 
 // callGroup calls a method of an entry group in avahi-daemon.
@@ -293,18 +285,18 @@ func (gs *groups) drop(ctx context.Context, g *group) error {
 }
 
 // chooseNextName gives an empty group the next name to try. If there is none, it refuses the offer, frees the group and
-// returns false.
+// returns false. A host label has no other name.
 func (gs *groups) chooseNextName(ctx context.Context, g *group, o offer) (bool, error) {
+	if o.isHostLabel() {
+		gs.announcements.setHostTaken(o.Name, o.Addr)
+		return false, gs.drop(ctx, g)
+	}
 	g.tries++
 	if g.tries >= maxNameTries {
 		return false, gs.giveUp(ctx, g, o, fmt.Sprintf("other hosts have this name and the next %d", maxNameTries-1))
 	}
-	method := "GetAlternativeServiceName"
-	if o.isHostLabel() {
-		method = "GetAlternativeHostName"
-	}
 	var next string
-	err := gs.bus.call(ctx, "/", serverInterface+"."+method, g.name).Store(&next)
+	err := gs.bus.call(ctx, "/", serverInterface+".GetAlternativeServiceName", g.name).Store(&next)
 	if errName := avahiErrorName(err); errName != "" {
 		return false, gs.giveUp(ctx, g, o, errName)
 	}
@@ -362,15 +354,16 @@ func (gs *groups) onEstablished(ctx context.Context, g *group) error {
 	gs.setStatus(g, status{Announced, g.name, reason})
 	key, isService := strings.CutPrefix(g.key, serviceKeyPrefix)
 	if !isService {
+		gs.announcements.setHostHeld(g.name, g.offer.Addr)
 		return nil
 	}
-	if wanted, ok := gs.announcements.currentOffers()[key]; ok && !slices.Equal(wanted.TXT, g.offer.TXT) {
+	if wanted, ok := gs.announcements.currentOffer(key); ok && !slices.Equal(wanted.TXT, g.offer.TXT) {
 		return gs.reconcile(ctx)
 	}
 	return nil
 }
 
-// onCollision renames a service or a host label because another host has its name.
+// onCollision renames a service, or gives a host label up, because another host has its name.
 func (gs *groups) onCollision(ctx context.Context, g *group) error {
 	o := g.offer
 	if err := gs.reset(ctx, g); err != nil {
@@ -379,19 +372,7 @@ func (gs *groups) onCollision(ctx context.Context, g *group) error {
 	if ok, err := gs.chooseNextName(ctx, g, o); !ok {
 		return err
 	}
-	if err := gs.fillAndCommit(ctx, g, o); err != nil || !o.isHostLabel() {
-		return err
-	}
-	// The host has another label now, so services that refer to it must be announced again.
-	gs.announcements.cfg.Log.Warn("another host has this host name", "host", o.Name, "now", g.name)
-	for _, key := range slices.Sorted(maps.Keys(gs.byKey)) {
-		if s := gs.byKey[key]; strings.EqualFold(s.offer.Host, o.Name) {
-			if err := gs.reset(ctx, s); err != nil {
-				return err
-			}
-		}
-	}
-	return gs.reconcile(ctx)
+	return gs.fillAndCommit(ctx, g, o)
 }
 
 // earliestProbe returns the group whose check should end first; nil if no name is being checked.

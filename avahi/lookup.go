@@ -36,7 +36,7 @@ func browseThroughAvahi(ctx context.Context, cfg Config, announcements *Announce
 		if time.Since(begun) > longestBackoff {
 			failures = 0 // it had worked for a long time
 		}
-		wait := backoff(busRetry, failures)
+		wait := backoff(busRetry, longestBackoff, failures)
 		if errors.Is(err, errFlooded) {
 			wait = max(wait, floodPause)
 		}
@@ -330,7 +330,7 @@ func (l *lookup) startResolver(ctx context.Context, service *browsedService) err
 		service.iface, service.proto, service.name, service.typ, service.domain, protoIPv4, noFlags)
 	if l.isCrowded() && time.Since(asked) > slowCall {
 		l.overloaded = true
-		l.retry.Reset(backoff(resolveRetry, 0)) // at a random time, since the other hosts retry too
+		l.retry.Reset(backoff(resolveRetry, longestBackoff, 0)) // at a random time, since the other hosts retry too
 	}
 	if avahiErrorName(err) != "" { // the daemon has refused, but the connection to it works
 		l.retry.Reset(resolveRetry)

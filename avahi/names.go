@@ -25,8 +25,8 @@ func checkName(name string) error {
 	return nil
 }
 
-// checkHost returns an error if resolvers would not accept a text as a host label.
-func checkHost(label string) error {
+// CheckHost returns an error if resolvers would not accept a text as a host label.
+func CheckHost(label string) error {
 	if label == "" || len(label) > MaxName {
 		return fmt.Errorf("1 to %d bytes are allowed, these are %d", MaxName, len(label))
 	}

@@ -74,7 +74,7 @@ func TestUnescape(t *testing.T) {
 func TestOwnLabel(t *testing.T) {
 	for in, want := range map[string]string{"pi1": "pi1-relevo", "pi1.lan": "pi1-relevo", "a_b c": "a-b-c-relevo", "...": "relevo", "é": "relevo",
 		strings.Repeat("x", 70): strings.Repeat("x", 56) + "-relevo"} {
-		if got := zeroconfHostLabel(in); got != want || checkHost(got) != nil {
+		if got := zeroconfHostLabel(in); got != want || CheckHost(got) != nil {
 			t.Errorf("%q: %q, want %q", in, got, want)
 		}
 	}

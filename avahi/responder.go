@@ -39,7 +39,8 @@ type socketResponder struct {
 	hosts    records
 	subtypes records
 	services records
-	all      atomic.Pointer[records] // hosts, subtypes and services together, for the goroutines that answer
+	all      atomic.Pointer[records]   // hosts, subtypes and services together, for the goroutines that answer
+	probing  atomic.Pointer[hostProbe] // nil unless a probe waits for answers
 	wg       sync.WaitGroup
 }
 
@@ -87,17 +88,18 @@ func listenMDNS(iface net.Interface) (*net.UDPConn, error) {
 	return conn, nil
 }
 
-// setHosts replaces the addresses of the host labels, and announces them all if any is new or has changed.
+// setHosts replaces the addresses of the host labels, and announces the differences.
 func (r *socketResponder) setHosts(hosts map[string][]netip.Addr) {
 	previous := r.hosts
 	r.hosts = addressRecords(hosts)
 	r.mergeRecords()
 	for name, all := range r.hosts {
 		if !slices.EqualFunc(previous[name], all, dns.IsDuplicate) {
-			r.announce()
-			return
+			r.send(all) // whole, because each record flushes the others of its name
 		}
+		delete(previous, name)
 	}
+	r.send(records{}.changesSince(previous))
 }
 
 // setSubtypes replaces the instances of the subtypes, and announces the differences.
@@ -148,13 +150,17 @@ const recordsPerPacket = 10
 // send multicasts records on every interface without being asked.
 func (r *socketResponder) send(all []dns.RR) {
 	for chunk := range slices.Chunk(all, recordsPerPacket) {
-		packet, err := newResponse(chunk).Pack()
-		if err != nil {
-			continue
-		}
-		for _, conn := range r.conns {
-			conn.WriteToUDP(packet, &mdnsGroup) // the backend notices an interface that is gone
-		}
+		r.multicast(newResponse(chunk))
+	}
+}
+
+func (r *socketResponder) multicast(message *dns.Msg) {
+	packet, err := message.Pack()
+	if err != nil {
+		return
+	}
+	for _, conn := range r.conns {
+		conn.WriteToUDP(packet, &mdnsGroup) // the backend notices an interface that is gone
 	}
 }
 
@@ -178,6 +184,9 @@ func (r *socketResponder) serve(conn *net.UDPConn) {
 		if err != nil {
 			time.Sleep(probeAnswerInterval) // the interface may be down; do not spin
 			continue
+		}
+		if probe := r.probing.Load(); probe != nil {
+			probe.hear(buf[:n])
 		}
 		current := *r.all.Load()
 		if len(lastAnswered) > 2*len(current) { // most of its names have been withdrawn

@@ -31,7 +31,7 @@ type Service struct {
 	TXT      []string // key=value or key, at most 255 bytes each and 1300 together
 	// Host and Addr announce an address that is not this host's own, such as a virtual IP,
 	// under its own host label. "" = this host. A Host without an Addr refers to a label that
-	// is announced elsewhere.
+	// is announced elsewhere, or by [Announcements.PublishHosts].
 	Host string
 	Addr netip.Addr
 }
@@ -69,7 +69,7 @@ func (s Service) Fit() (fitted Service, notes []string, err error) {
 		return invalid("an address needs a host label of its own")
 	}
 	if s.Host != "" {
-		if err := checkHost(s.Host); err != nil {
+		if err := CheckHost(s.Host); err != nil {
 			return invalid("host label %s: %w", Printable(s.Host, MaxName), err)
 		}
 	}

@@ -37,13 +37,16 @@ type zeroconfBackend struct {
 	// handover reports whether another backend takes over when this one stops.
 	handover func() bool
 
-	label      string
-	links      links
-	registered map[string]*registration // by key
-	names      map[string]assignedName  // the last name of each service, which it gets again
-	refused    map[string]refusal
-	responder  responder
-	labels     atomic.Pointer[map[string][]netip.Addr] // the host labels of this host, folded
+	label           string
+	links           links
+	registered      map[string]*registration // by key
+	names           map[string]assignedName  // the last name of each service, which it gets again
+	refused         map[string]refusal
+	hosts           map[string]netip.Addr // the declared labels that no other device has
+	foreignAddrs    map[netip.Addr]bool
+	responder       responder
+	responderFailed bool
+	labels          atomic.Pointer[map[string][]netip.Addr] // the host labels of this host, folded
 }
 
 // registration is a service that the library announces.
@@ -92,13 +95,17 @@ func (z *zeroconfBackend) run(ctx context.Context, why string) {
 	defer z.shutDown()
 	t := time.NewTicker(linkCheckInterval)
 	defer t.Stop()
-	for {
-		z.publish(ctx)
+	for due := true; ; {
+		if due {
+			z.publish(ctx)
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-z.announcements.offersChanged:
+			due = true
 		case <-t.C:
+			due = z.refreshLinks() || z.hasRetryDue()
 		}
 	}
 }
@@ -158,14 +165,20 @@ func (z *zeroconfBackend) stopResponder() {
 // publish brings the announced services in line with the current offers. After a change of the interfaces or addresses
 // it announces them all again.
 func (z *zeroconfBackend) publish(ctx context.Context) {
-	want := z.announcements.currentOffers()
-	z.refreshLinks(want)
+	z.noteForeignAddrs()
+	z.refreshLinks()
 	if len(z.links.addrs) == 0 {
-		for key, o := range want {
+		for key, o := range z.announcements.currentOffers() {
 			z.announcements.setStatus(key, o, status{Waiting, o.Name, "there is no interface with an IPv4 address to announce it on"})
 		}
 		return
 	}
+	z.probeHosts(ctx)
+	held, unchecked := z.announcements.currentHosts()
+	z.hosts = held
+	want := z.announcements.currentOffers()
+	// The library would announce the address of a label that has just been declared, too.
+	maps.DeleteFunc(want, func(_ string, o offer) bool { return unchecked[foldName(o.Host)].IsValid() })
 	have := make(map[string]offer, len(z.registered))
 	for key, r := range z.registered {
 		have[key] = r.offer
@@ -181,15 +194,75 @@ func (z *zeroconfBackend) publish(ctx context.Context) {
 	z.syncResponderServices()
 }
 
-// refreshLinks reads this host's interfaces and addresses, and withdraws everything if they have changed.
-func (z *zeroconfBackend) refreshLinks(want map[string]offer) {
-	vips := map[netip.Addr]bool{}
-	for _, o := range want {
-		vips[o.Addr] = true
+// noteForeignAddrs collects the addresses of services that are not this host's own, such as a virtual IP.
+func (z *zeroconfBackend) noteForeignAddrs() {
+	z.foreignAddrs = map[netip.Addr]bool{}
+	for _, o := range z.announcements.currentOffers() {
+		z.foreignAddrs[o.Addr] = true
 	}
-	if current := z.currentLinks().without(vips); !current.equal(z.links) {
-		z.withdrawAll()
-		z.links = current
+}
+
+// refreshLinks reads this host's interfaces and addresses. If they have changed, it withdraws everything and returns true.
+func (z *zeroconfBackend) refreshLinks() (changed bool) {
+	current := z.currentLinks().without(z.foreignAddrs)
+	if current.equal(z.links) {
+		return false
+	}
+	z.withdrawAll()
+	if len(z.links.addrs) > 0 { // not at the start: what avahi-daemon held until now is still this host's
+		z.announcements.recheckHosts()
+	}
+	z.links = current
+	return true
+}
+
+// hasRetryDue reports whether the responder or a refused offer should be tried again.
+func (z *zeroconfBackend) hasRetryDue() bool {
+	if z.responderFailed {
+		return true
+	}
+	for _, r := range z.refused {
+		if !z.isFull() && time.Now().After(r.retryAt) {
+			return true
+		}
+	}
+	return false
+}
+
+func (z *zeroconfBackend) isFull() bool { return len(z.registered) >= maxServers }
+
+// startResponder starts the responder unless it runs, and reports whether it does now.
+func (z *zeroconfBackend) startResponder() bool {
+	if z.responder != nil {
+		return true
+	}
+	r, err := z.mdns.newResponder(z.links.ifaces)
+	if z.responderFailed = err != nil; err != nil {
+		z.cfg.Log.Debug("cannot answer for host names", "err", err)
+		return false
+	}
+	z.responder = r
+	return true
+}
+
+// probeHosts asks the LAN about the host labels that are new, and records which of them another device has.
+func (z *zeroconfBackend) probeHosts(ctx context.Context) {
+	held, unchecked := z.announcements.currentHosts()
+	if len(unchecked) == 0 || !z.startResponder() {
+		return
+	}
+	z.hosts = held // or this host would answer its own probe with a label's former address
+	z.syncResponderHosts(z.announcements.currentOffers(), false)
+	taken := z.responder.probe(ctx, unchecked)
+	if ctx.Err() != nil {
+		return
+	}
+	for label, addr := range unchecked {
+		if taken[label] || z.namesThisHost(label) && !slices.Contains(z.links.addrs, addr) {
+			z.announcements.setHostTaken(label, addr)
+		} else {
+			z.announcements.setHostHeld(label, addr)
+		}
 	}
 }
 
@@ -230,34 +303,23 @@ func (z *zeroconfBackend) syncResponderServices() {
 	z.responder.setServices(services)
 }
 
-// syncResponderHosts gives the responder the host labels that the wanted offers need, and starts it if necessary.
+// syncResponderHosts gives the responder the declared host labels and this host's own, and starts it if necessary.
 // Set reannounce after a withdrawal: the library's goodbye for a service also removes the addresses of its host.
 func (z *zeroconfBackend) syncResponderHosts(want map[string]offer, reannounce bool) {
-	labels := map[string][]netip.Addr{foldName(z.label): z.links.addrs}
+	labels := asLists(z.hosts)
 	for _, o := range want {
-		if o.Addr.IsValid() {
-			labels[foldName(o.Host)] = []netip.Addr{o.Addr}
-		} else if z.namesThisHost(o.Host) {
+		labels[foldName(z.label)] = z.links.addrs
+		if !o.Addr.IsValid() && z.namesThisHost(o.Host) {
 			labels[foldName(o.Host)] = z.links.addrs
 		}
 	}
-	if len(want) == 0 {
-		clear(labels)
-	}
 	z.labels.Store(&labels)
-	if z.responder == nil && len(labels) > 0 {
-		h, err := z.mdns.newResponder(z.links.ifaces)
-		if err != nil {
-			z.cfg.Log.Debug("cannot answer for host names", "err", err)
-			return
-		}
-		z.responder = h
+	if z.responder == nil && (len(labels) == 0 || !z.startResponder()) {
+		return
 	}
-	if z.responder != nil {
-		z.responder.setHosts(labels)
-		if reannounce {
-			z.responder.announce()
-		}
+	z.responder.setHosts(labels)
+	if reannounce {
+		z.responder.announce()
 	}
 }
 
@@ -322,7 +384,7 @@ func (z *zeroconfBackend) recentName(key string, o offer) string {
 
 // register has the library announce an offer under name, and records the offer's status.
 func (z *zeroconfBackend) register(key string, o offer, name string) {
-	if len(z.registered) >= maxServers {
+	if z.isFull() {
 		z.refuse(key, o, fmt.Errorf("without avahi-daemon only %d services can be announced: install avahi-daemon", maxServers))
 		return
 	}
@@ -355,6 +417,8 @@ func (z *zeroconfBackend) targetHost(o offer) (label string, addrs []netip.Addr)
 		return o.Host, []netip.Addr{o.Addr}
 	case z.namesThisHost(o.Host):
 		return o.Host, z.links.addrs
+	case z.hosts[foldName(o.Host)].IsValid():
+		return o.Host, []netip.Addr{z.hosts[foldName(o.Host)]}
 	}
 	return o.Host, nil // another host announces the label
 }

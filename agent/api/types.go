@@ -333,6 +333,8 @@ type Service struct {
 	Published bool `json:"published,omitempty"`
 	// DNSName is its name below .internal, while it lives.
 	DNSName string `json:"dns_name,omitempty"`
+	// URLs has one entry for each of its host names in .local: the URL of a web page, else name:port.
+	URLs []string `json:"urls,omitempty"`
 }
 
 // Health lists what the members report about themselves.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"net/netip"
 
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/avahi"
@@ -12,6 +13,8 @@ import (
 type Announcements interface {
 	Run(ctx context.Context) error
 	Publish(want map[string]avahi.Service)
+	PublishHosts(want map[string]netip.Addr)
+	TakenHosts() map[string]bool
 	HandOver(key string)
 	Published() []avahi.Published
 	Browse(types ...string) (stop func())

@@ -118,11 +118,12 @@ health:
 # What the agent announces from Kubernetes, and reports to it. See docs/services.md.
 kubernetes:
   # Services that the master announces on the LAN, with their external ports: off, all, or
-  # annotated (only those with an annotation such as relevo.dev/publish: "true").
+  # annotated (only those with an annotation such as relevo.dev/publish: "true"). The .local
+  # hosts of Ingresses are announced unless this is off.
   services: annotated
-  # Only Services in these namespaces. Empty = all.
+  # Only Services and Ingresses in these namespaces. Empty = all.
   namespaces: []
-  # Only Services that match this label selector, such as announce=lan. "" = all.
+  # Only those that match this label selector, such as announce=lan. "" = all.
   selector: ""
   # true: LoadBalancer Services get the virtual IP, or the Nodes' addresses. Not beside another
   # load balancer, nor with kube-proxy in IPVS mode. See docs/addresses.md.

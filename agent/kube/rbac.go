@@ -22,8 +22,8 @@ type RBAC struct {
 // account is the name of the ServiceAccount and of its Secret.
 const account = "relevo"
 
-// Manifests returns YAML for kubectl apply: an account that may only read Services,
-// EndpointSlices and Nodes, a token of it that does not expire, and a further role for each
+// Manifests returns YAML for kubectl apply: an account that may only read Services, EndpointSlices,
+// Nodes, routes and the list of APIs, a token of it that does not expire, and a further role for each
 // thing that it may write.
 func Manifests(r RBAC) string {
 	var b strings.Builder
@@ -48,6 +48,18 @@ func Manifests(r RBAC) string {
   verbs: [get, list, watch]
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
+  verbs: [get, list, watch]
+- apiGroups: [networking.k8s.io]
+  resources: [ingresses]
+  verbs: [get, list, watch]
+- apiGroups: [gateway.networking.k8s.io]
+  resources: [httproutes, gateways]
+  verbs: [get, list, watch]
+- apiGroups: [traefik.io, traefik.containo.us]
+  resources: [ingressroutes]
+  verbs: [get, list, watch]
+- apiGroups: [apiregistration.k8s.io]
+  resources: [apiservices]
   verbs: [get, list, watch]
 `)
 	doc("ClusterRoleBinding", rbac, named(reader), bind("ClusterRole", reader))

@@ -26,11 +26,16 @@ func (a *Announcer) announceServices(ctx context.Context) error {
 	members := a.cluster.Pool.Watch()
 	t := time.NewTicker(2 * time.Second)
 	defer t.Stop()
-	for {
+	names := a.newNameKeeper()
+	var last circumstances
+	for stale := true; ; {
 		publish := a.cluster.Live.Load().Domains.Publish
 		a.Catalog.Publish(publish == config.PublishMarked, publish == config.PublishAll)
-		a.Catalog.Set(catalog.Agent, a.ownServices(), *a.balancerProblems.Load())
-		a.announce()
+		a.Catalog.Set(catalog.Agent, a.ownServices(), slices.Concat(*a.balancerProblems.Load(), names.problems))
+		if now := a.circumstances(); stale || now != last {
+			a.announce(names)
+			last, stale = now, false
+		}
 		a.cluster.SetTag(cluster.TagCatalog, a.Catalog.Tag())
 		select {
 		case <-ctx.Done():
@@ -38,7 +43,9 @@ func (a *Announcer) announceServices(ctx context.Context) error {
 		case <-members:
 			a.Catalog.Wake()
 		case <-a.cluster.Announcements.Changes():
+			stale = true
 		case <-a.Catalog.Changes():
+			stale = true
 			for _, w := range a.watchers {
 				wait.Wake(w)
 			}
@@ -46,6 +53,18 @@ func (a *Announcer) announceServices(ctx context.Context) error {
 		case <-t.C:
 		}
 	}
+}
+
+// circumstances has what the announcements depend on, beside the catalog. While neither changes, the work for each
+// service is not repeated.
+type circumstances struct {
+	addr   netip.Addr
+	master string
+	mode   config.ServiceMode
+}
+
+func (a *Announcer) circumstances() circumstances {
+	return circumstances{*a.cluster.Addr.Load(), a.cluster.Quorum.State().Holder, a.cluster.Live.Load().Kubernetes.Services}
 }
 
 // ownServices returns what the agent itself offers: the agent, the Kubernetes API while this host is the
@@ -89,10 +108,14 @@ func (a *Announcer) ownServices() []catalog.Entry {
 
 // announce publishes what this host has to announce now, and notes in the catalog under which name
 // each service is announced, or why it is not.
-func (a *Announcer) announce() {
-	services := map[string]avahi.Service{}
-	for _, e := range a.Catalog.Own() {
-		if e.Announced() {
+func (a *Announcer) announce(names *nameKeeper) {
+	own := slices.DeleteFunc(a.Catalog.Own(), func(e catalog.Entry) bool { return !e.Announced() })
+	a.cluster.Announcements.PublishHosts(names.wanted(own))
+	takenHosts := a.cluster.Announcements.TakenHosts()
+	services, taken := map[string]avahi.Service{}, map[string][]string{}
+	for _, e := range own {
+		e.Taken = slices.DeleteFunc(a.labelsOf(e), func(label string) bool { return !takenHosts[label] })
+		if taken[e.Key()] = e.Taken; !e.ByName || len(e.Taken) == 0 {
 			services[e.Key()] = a.announcement(e)
 		}
 	}
@@ -102,6 +125,15 @@ func (a *Announcer) announce() {
 	for _, p := range a.cluster.Announcements.Published() {
 		if p.State != avahi.Waiting {
 			standing[p.Key] = catalog.Standing{As: p.ActualName, Refused: p.State == avahi.Refused, Why: p.Reason}
+		}
+	}
+	names.problems = nil
+	for _, e := range own {
+		if labels := taken[e.Key()]; len(labels) > 0 {
+			s := standing[e.Key()]
+			s.Taken, s.Refused, s.Why = labels, s.Refused || e.ByName, "another device has the name "+strings.Join(labels, ".local, ")+".local"
+			standing[e.Key()] = s
+			names.noteTaken(e, labels)
 		}
 	}
 	a.Catalog.Note(standing)
@@ -132,9 +164,9 @@ func (a *Announcer) handOver(staying map[string]avahi.Service) {
 }
 
 // announcement makes a service of DNS-SD of an entry. One at another address than this host's gets a host
-// name of its own.
+// name of its own, which is made from the address if all of its names are taken.
 func (a *Announcer) announcement(e catalog.Entry) avahi.Service {
-	s := avahi.Service{Name: e.Name, Type: e.Type, Subtypes: e.Subtypes, Port: e.Port, TXT: e.Texts(), Host: e.Host}
+	s := avahi.Service{Name: e.Name, Type: e.Type, Subtypes: e.Subtypes, Port: e.Port, TXT: e.Texts(), Host: e.ShownHost()}
 	if len(e.Addrs) > 0 && e.Addrs[0] != *a.cluster.Addr.Load() {
 		s.Addr = e.Addrs[0]
 		s.Host = cmp.Or(s.Host, "relevo-"+strings.NewReplacer(".", "-", ":", "-").Replace(s.Addr.String()))

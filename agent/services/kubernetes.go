@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"reflect"
+	"slices"
 	"time"
 
 	"relevo.dev/relevo/agent/cluster/gossip"
@@ -39,7 +40,9 @@ type kubeServices struct {
 	stop     func()            // ends source
 	entries  []catalog.Entry   // in the catalog now
 	problems []catalog.Problem
-	lostDuty time.Time // zero = this agent has the duty, or offers nothing
+	stale    bool          // the source has news
+	place    kubesvc.Place // for which the entries were made
+	lostDuty time.Time     // zero = this agent has the duty, or offers nothing
 }
 
 // followKubernetes keeps the Services of Kubernetes in the catalog while this agent has the duty, until ctx
@@ -66,6 +69,7 @@ func (a *Announcer) followKubernetes(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-news:
+			k.stale = true
 		case <-changed:
 		case <-a.dutyChanged:
 		case <-t.C:
@@ -80,10 +84,14 @@ func (k *kubeServices) turn(ctx context.Context) {
 		k.end()
 	}
 	api, mine := k.a.KubernetesDuty()
+	if !mine {
+		k.a.Catalog.SetComplete(false)
+	}
 	switch {
 	case cfg.Services == config.ServicesOff:
 		k.end()
 		k.set(nil, nil)
+		k.a.Catalog.SetComplete(mine)
 	case !mine:
 		k.end()
 		k.linger()
@@ -128,7 +136,7 @@ func (k *kubeServices) begin(ctx context.Context, cfg config.Kubernetes, api con
 		defer close(done)
 		source.Run(ctx)
 	}()
-	k.cfg, k.source = cfg, source
+	k.cfg, k.source, k.stale = cfg, source, true
 	k.stop = func() { cancel(); <-done; end() }
 	return true
 }
@@ -157,14 +165,18 @@ func (k *kubeServices) end() {
 // show puts what the source has seen into the catalog. Until the source has seen all Services once, the
 // entries of before stay.
 func (k *kubeServices) show() {
+	place := k.a.kubernetesPlace()
+	if !k.stale && reflect.DeepEqual(place, k.place) {
+		return
+	}
+	k.stale, k.place = false, place
 	view, synced := k.source.View()
 	entries, problems := k.entries, []catalog.Problem(nil)
 	if synced {
-		offers, wrong := kubesvc.Translate(view, serviceSettings(k.cfg), k.a.kubernetesPlace())
+		offers, wrong := kubesvc.Translate(view, serviceSettings(k.cfg), place)
 		entries = make([]catalog.Entry, 0, len(offers))
 		for _, o := range offers {
-			entries = append(entries, catalog.Entry{ID: o.ID, Name: o.Name, Type: o.Type, Description: o.Description, Host: o.Host, Addrs: o.Addrs, Port: o.Port,
-				TXT: o.TXT, Public: o.Public, Marked: o.Marked, Withheld: o.Withheld, Health: catalog.OK})
+			entries = append(entries, entryOf(o))
 		}
 		for _, w := range wrong {
 			problems = append(problems, catalog.Problem{Text: w})
@@ -174,6 +186,25 @@ func (k *kubeServices) show() {
 		problems = append(problems, apiProblem(t))
 	}
 	k.set(entries, problems)
+	if synced {
+		k.a.Catalog.SetComplete(true)
+	}
+}
+
+func entryOf(o kubesvc.Offer) catalog.Entry {
+	e := catalog.Entry{ID: o.ID, Name: o.Name, Type: o.Type, Description: o.Description, Host: o.Host, Addrs: o.Addrs, Port: o.Port,
+		TXT: o.TXT, Public: o.Public, Marked: o.Marked, Withheld: o.Withheld, Names: o.Names, ByName: o.ByName, Barred: o.Barred, Why: o.Why}
+	switch {
+	case o.Idle:
+		e.Health = catalog.Failing
+	case o.Barred:
+		e.Health = catalog.Refused
+	case o.ByName: // nothing is known of a route's endpoints
+		e.Health = catalog.Unchecked
+	default:
+		e.Health = catalog.OK
+	}
+	return e
 }
 
 // linger keeps the entries for a while after this agent lost the duty, see Lingering.
@@ -224,7 +255,11 @@ func (a *Announcer) kubernetesPlace() kubesvc.Place {
 		if addr, err := netip.ParseAddr(m.Addr); err == nil && m.Status != gossip.Alive {
 			p.Down[addr] = true
 		}
+		if m.Status != gossip.Left {
+			p.Members = append(p.Members, m.Node)
+		}
 	}
+	slices.Sort(p.Members)
 	return p
 }
 

@@ -2,10 +2,14 @@ package services
 
 import (
 	"context"
+	"net/url"
+	"strconv"
+	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/agent/services/dns"
 	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi"
@@ -18,7 +22,7 @@ const browseFor = 20 * time.Second
 func (a *Announcer) List() api.Services {
 	out := api.Services{Services: []api.Service{}}
 	for _, e := range a.locate() {
-		s := api.Service{Name: e.Shown(), Type: e.Type, Node: e.Node, Host: e.Host, Port: e.Port, TXT: e.TXT, Origin: string(e.Origin), Since: cluster.InClusterTime(a.cluster, e.Owner, e.Since),
+		s := api.Service{Name: e.Shown(), Type: e.Type, Node: e.Node, Host: e.ShownHost(), Addresses: []string{}, URLs: urlsOf(e.Entry), Port: e.Port, TXT: e.TXT, Origin: string(e.Origin), Since: cluster.InClusterTime(a.cluster, e.Owner, e.Since),
 			Description: e.Description, Health: string(e.Health), Why: e.Why, Domain: e.Domain, MicroCloud: e.MicroCloud, Public: e.Public, Published: e.Published}
 		if e.As != "" {
 			s.Wanted = e.Name
@@ -36,6 +40,29 @@ func (a *Announcer) List() api.Services {
 		out.Problems = append(out.Problems, api.Problem{Severity: api.Warning, Code: api.CodeServiceMistake, Values: api.Values{Node: p.Node}, What: p.Node + ": " + p.Text, Do: p.Advice()})
 	}
 	return out
+}
+
+// urlsOf returns how people reach an entry under each of its host names.
+func urlsOf(e catalog.Entry) (urls []string) {
+	scheme, usualPort := "", 0
+	switch strings.ToLower(e.Type) {
+	case "_http._tcp":
+		scheme, usualPort = "http", 80
+	case "_https._tcp":
+		scheme, usualPort = "https", 443
+	}
+	path := "/" + strings.TrimPrefix(avahi.Entry{TXT: e.TXT}.Value("path"), "/")
+	for _, name := range e.HeldNames() {
+		place := name + ".local"
+		if e.Port != usualPort {
+			place += ":" + strconv.Itoa(e.Port)
+		}
+		if link, err := url.Parse(scheme + "://" + place + path); err == nil {
+			place = link.String()
+		}
+		urls = append(urls, place)
+	}
+	return urls
 }
 
 // Browse lists what others announce in the LAN. It answers at once with what is known, and has all types

@@ -27,12 +27,13 @@ func (a *Announcer) locate() (out []located) {
 			taken[dns.Label(e.Name)] = true
 		}
 	}
-	for _, e := range all {
-		if addr := at[e.Owner]; len(e.Addrs) == 0 && addr.IsValid() && e.Origin != catalog.Cloudy {
+	for _, e := range append(all, a.unlistedNames(all)...) {
+		if addr := at[e.Owner]; len(e.Addrs) == 0 && addr.IsValid() && e.Origin != catalog.Cloudy && !e.Barred {
 			e.Addrs = []netip.Addr{addr}
 		}
 		guest := a.cluster.Port.Guest(e.Owner)
 		named := e.Announced() && len(e.Addrs) > 0 && dns.ValidType(e.Type) && !(guest && taken[dns.Label(e.Name)])
+		named = named && (!e.ByName || e.Published) // its controller would not know the name in DNS
 		e.Published = e.Published && named && !guest
 		out = append(out, located{e, named})
 	}

@@ -1,5 +1,5 @@
 // Package services shows what the LAN offers: this agent's own services, those in the directory of
-// service files, and the Services of Kubernetes.
+// service files, and the Services and routes of Kubernetes.
 //
 // Each source declares its entries in this host's catalog. The catalog exchanges them with those of
 // the other members, DNS-SD announces this host's own, and people ask for the list. The package touches
@@ -44,6 +44,8 @@ type Announcer struct {
 
 	neighbours atomic.Pointer[[]api.Neighbour]
 
+	keptNames atomic.Pointer[[]catalog.Entry] // the master's entries that have host names; empty unless this host is a candidate
+
 	balancerProblems atomic.Pointer[[]catalog.Problem]
 }
 
@@ -58,6 +60,7 @@ func New(c *cluster.Directory, h *host.Host, o Overrides) *Announcer {
 	a := &Announcer{cluster: c, node: c.Config.Node, log: c.Log, host: h, openServices: o.OpenServices,
 		phaseChanged: c.WatchPhase(), dutyChanged: c.WatchPhase(), browseAsked: make(chan struct{}, 1)}
 	a.noteBalancer(nil)
+	a.keptNames.Store(new([]catalog.Entry))
 	a.Catalog = catalog.New(catalog.Config{
 		Node: a.node, Log: a.log, Members: a.catalogMembers,
 		Fetch: func(ctx context.Context, node string, have catalog.Have) (out catalog.Answer, err error) {

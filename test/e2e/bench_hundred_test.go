@@ -126,9 +126,9 @@ func (l *manyLab) waitPods(t *testing.T, notOn string) {
 }
 
 // requests returns how many requests the API has had whose labels contain a text, and those lines of its metrics.
-func (l *manyLab) requests(t *testing.T, label string) (sum float64, lines map[string]float64) {
+func (c *cluster) requests(t *testing.T, label string) (sum float64, lines map[string]float64) {
 	lines = map[string]float64{}
-	for line := range strings.Lines(l.kubeDo(t, http.MethodGet, "/metrics", "")) {
+	for line := range strings.Lines(c.kubeDo(t, http.MethodGet, "/metrics", "")) {
 		if labels, count, _ := strings.Cut(line, "} "); strings.HasPrefix(labels, "apiserver_request_total{") && strings.Contains(labels, label) {
 			lines[labels], _ = strconv.ParseFloat(strings.TrimSpace(count), 64)
 			sum += lines[labels]

@@ -63,7 +63,7 @@ func TestBench(t *testing.T) {
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString(failoverTitle)}
 	parts := []part{
 		{"Headline figures", b.headlines}, {"Where the time of a failover goes", nil},
-		{"Method of the headline figures", nil}, {"The address without a lease", b.address}, {"Pods under packet loss", b.packetLoss},
+		{"Method of the headline figures", nil}, {"The address without a lease", b.address}, {"Host names", b.names}, {"Pods under packet loss", b.packetLoss},
 		{"Everyday events on slow hosts", b.everyday}, {"Borrowing in the same events", nil}, {"A lease of 3 s", nil},
 		{"Cost of durable writes", b.durable},
 		{"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},

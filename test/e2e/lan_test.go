@@ -26,6 +26,7 @@ func TestLAN(t *testing.T) {
 	t.Parallel()
 	l := newLANLab(t, hosts.Options{})
 	l.part("control", l.hideVIP)
+	l.part("names", l.announceNames)
 	// This comes before any kubelet restarts: without the API a pod that is not ready for a moment would stay so.
 	l.part("the other agents are stopped", l.stopOtherAgents)
 	l.part("the agent is stopped", l.stopAgent)
@@ -137,6 +138,7 @@ func (l *lanLab) stopOtherAgents(t *testing.T, master *node) {
 		n.must(t, "systemctl stop relevo")
 	}
 	l.checkOnlyAPISilent(t, master)
+	l.laptop(t).waitResolves(t, "wiki", hosts.VIP)
 
 	t.Log("an agent that hangs could not give the address up, so it must lose it")
 	master.must(t, hangScript)

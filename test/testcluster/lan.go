@@ -16,10 +16,11 @@ import (
 // LAN carries announcements between the hosts of a world. Every host that a packet reaches sees them a
 // second later.
 type LAN struct {
-	World  *World
-	mu     sync.Mutex
-	boards []*testBoard
-	silent []string // see withoutGoodbye
+	World   *World
+	mu      sync.Mutex
+	boards  []*testBoard
+	silent  []string        // see withoutGoodbye
+	foreign map[string]bool // the host labels of other devices
 }
 
 // multicast is the time until an announcement is seen.
@@ -71,6 +72,7 @@ type testBoard struct {
 	changes chan struct{}
 	at      time.Time // since when it announces
 	want    map[string]avahi.Service
+	hosts   map[string]netip.Addr
 }
 
 func (b *testBoard) Run(ctx context.Context) error {
@@ -100,6 +102,41 @@ func (b *testBoard) Publish(want map[string]avahi.Service) {
 	b.lan.mu.Lock()
 	defer b.lan.mu.Unlock()
 	b.want = maps.Clone(want)
+}
+
+func (b *testBoard) PublishHosts(want map[string]netip.Addr) {
+	b.lan.mu.Lock()
+	defer b.lan.mu.Unlock()
+	b.hosts = maps.Clone(want)
+}
+
+func (b *testBoard) TakenHosts() map[string]bool {
+	b.lan.mu.Lock()
+	defer b.lan.mu.Unlock()
+	return maps.Clone(b.lan.foreign)
+}
+
+// SetForeignHosts gives these host labels to other devices.
+func (l *LAN) SetForeignHosts(labels ...string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.foreign = map[string]bool{}
+	for _, label := range labels {
+		l.foreign[label] = true
+	}
+}
+
+// Resolve returns the hosts that answer for a label, each as its address=the answer.
+func (l *LAN) Resolve(label string) (answers []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, b := range l.boards {
+		if addr, ok := b.hosts[label]; ok && !l.foreign[label] {
+			answers = append(answers, b.ip+"="+addr.String())
+		}
+	}
+	slices.Sort(answers)
+	return answers
 }
 
 func (b *testBoard) HandOver(key string) {

@@ -38,6 +38,19 @@ func (f *fakeKube) Put(names ...string) {
 	f.changed = make(chan struct{})
 }
 
+// PutIngresses replaces the routes by one Ingress for each host.
+func (f *fakeKube) PutIngresses(hosts ...string) {
+	f.Mu.Lock()
+	defer f.Mu.Unlock()
+	f.view.Routes = nil
+	for _, host := range hosts {
+		f.view.Routes = append(f.view.Routes, kubesvc.Route{Kind: "Ingress", Namespace: "default", Name: host, Pages: []kubesvc.Page{{Host: host}},
+			Addrs: []netip.Addr{netip.MustParseAddr("10.0.0.200")}})
+	}
+	close(f.changed)
+	f.changed = make(chan struct{})
+}
+
 // fakeSource follows the Services from one host. It sees nothing unless the control plane runs there.
 type fakeSource struct {
 	f       *fakeKube

@@ -48,6 +48,11 @@ type Standing struct {
 	As      string // the name under which it is announced
 	Refused bool
 	Why     string
+	Taken   []string // its host names that another device has
+}
+
+func (s Standing) equal(other Standing) bool {
+	return s.As == other.As && s.Refused == other.Refused && s.Why == other.Why && slices.Equal(s.Taken, other.Taken)
 }
 
 // maxProblems limits the problems of one member.
@@ -71,6 +76,7 @@ type Catalog struct {
 	addrs    map[string]string // of the members, this one included
 
 	publishMarked, publishAll bool
+	complete                  bool // see SetComplete
 }
 
 // New returns an empty catalog. [Catalog.Run] exchanges its list with the others.
@@ -78,7 +84,7 @@ func New(cfg Config) *Catalog {
 	c := &Catalog{cfg: cfg, changes: make(chan struct{}, 1), wake: make(chan struct{}, 1), sources: map[Origin][]Entry{}, troubles: map[Origin][]Problem{},
 		standing: map[string]Standing{}, remotes: map[string]*remote{}, rejected: map[string]bool{}}
 	c.mine.have.Epoch = newEpoch(rand.Uint32())
-	c.mine.encode(nil, nil)
+	c.mine.encode(nil, nil, false)
 	return c
 }
 
@@ -101,12 +107,35 @@ func (c *Catalog) Set(origin Origin, entries []Entry, problems []Problem) {
 	c.rebuild()
 }
 
+// SetComplete declares whether this member's entries of Kubernetes are all that the cluster has. Call it with true after
+// the Set that made them so, and with false before a Set that withdraws them.
+func (c *Catalog) SetComplete(complete bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if complete != c.complete {
+		c.complete = complete
+		c.rebuild()
+	}
+}
+
+// Complete returns a member's entries of Kubernetes, if it has declared them complete.
+func (c *Catalog) Complete(node string) (entries []Entry, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r := c.remotes[node]; r != nil {
+		entries, ok = r.entries, r.complete
+	} else if node == c.cfg.Node {
+		entries, ok = c.mine.entries, c.complete
+	}
+	return slices.DeleteFunc(slices.Clone(entries), func(e Entry) bool { return e.Origin != Kubernetes }), ok
+}
+
 // Note records the results of announcing entries, by [Entry.Key]. Entries that are missing in
 // standing are still being announced.
 func (c *Catalog) Note(standing map[string]Standing) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if maps.Equal(standing, c.standing) {
+	if maps.EqualFunc(standing, c.standing, Standing.equal) {
 		return
 	}
 	c.standing = maps.Clone(standing)
@@ -152,7 +181,7 @@ func (c *Catalog) rebuild() {
 				if s.Refused {
 					e.Health, e.As = Refused, ""
 				}
-				e.Why = cmp.Or(s.Why, e.Why)
+				e.Why, e.Taken = cmp.Or(s.Why, e.Why), s.Taken
 			}
 			was, known := before[e.Key()]
 			if e.Since.IsZero() {
@@ -172,7 +201,7 @@ func (c *Catalog) rebuild() {
 		return cmp.Or(cmp.Compare(slices.Index(origins, a.Origin), slices.Index(origins, b.Origin)), cmp.Compare(a.ID, b.ID)) < 0
 	})
 	c.own = own
-	if c.mine.encode(own, problems) {
+	if c.mine.encode(own, problems, c.complete) {
 		wait.Wake(c.changes)
 		wait.Wake(c.wake)
 	}
@@ -288,7 +317,7 @@ func (c *Catalog) Answer(have Have) Answer {
 		a.Same = true
 		return a
 	}
-	a.Entries, a.Problems = c.mine.text, slices.Clone(c.mine.problems)
+	a.Entries, a.Problems, a.Complete = c.mine.text, slices.Clone(c.mine.problems), c.complete
 	return a
 }
 
@@ -311,5 +340,5 @@ func (p Problem) Advice() string {
 	if p.Balancer {
 		return "correct it in Kubernetes; `kubectl get services -A` shows which have no address"
 	}
-	return "correct that Service, or that file on " + p.Node + "; the agent notices the change by itself"
+	return "correct that Service or route, or that file on " + p.Node + "; the agent notices the change by itself"
 }

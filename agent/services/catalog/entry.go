@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"relevo.dev/relevo/avahi"
@@ -47,7 +48,11 @@ type Entry struct {
 	Node        string       `json:"node,omitempty"` // the host that offers it: for Cloudy a member of its ring, else the owner
 	Host        string       `json:"host,omitempty"` // host name for Addrs without .local; "" = that of the node
 	Addrs       []netip.Addr `json:"addrs,omitempty"`
-	Port        int          `json:"port"` // 0 = none, or unknown in Cloudy's ring
+	Names       []string     `json:"names,omitempty"`   // host names that people have asked for, without .local; Host is the first
+	Taken       []string     `json:"taken,omitempty"`   // those among Host and Names that are left to another device
+	ByName      bool         `json:"by_name,omitempty"` // it answers only under Host, not at its address
+	Barred      bool         `json:"barred,omitempty"`  // its source knows that it cannot be announced
+	Port        int          `json:"port"`              // 0 = none, or unknown in Cloudy's ring
 	TXT         []string     `json:"txt,omitempty"`
 	Exact       [][]byte     `json:"txt_bytes,omitempty"` // what TXT shows with escapes; nil = it has none
 	Origin      Origin       `json:"origin"`
@@ -74,7 +79,23 @@ type Entry struct {
 // Announced reports whether the owner should announce the entry. That includes refused ones,
 // which are tried again.
 func (e Entry) Announced() bool {
-	return e.Origin != Cloudy && (e.Health == OK || e.Health == Unchecked || e.Health == Refused)
+	return e.Origin != Cloudy && !e.Barred && (e.Health == OK || e.Health == Unchecked || e.Health == Refused)
+}
+
+// HeldNames returns the host names that lead to the entry.
+func (e Entry) HeldNames() []string {
+	if !e.Announced() {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(e.Names), func(name string) bool { return slices.Contains(e.Taken, name) })
+}
+
+// ShownHost returns Host or, if another device has that, the next of its names, or "".
+func (e Entry) ShownHost() string {
+	if !slices.Contains(e.Taken, strings.ToLower(e.Host)) {
+		return e.Host
+	}
+	return cmp.Or(e.HeldNames()...)
 }
 
 // Key identifies an entry among those of its owner.
@@ -135,6 +156,7 @@ func (e Entry) clean() (Entry, bool) {
 		}
 	}
 	e.Subtypes = texts(e.Subtypes)
+	e.Names, e.Taken = hostLabels(e.Names), hostLabels(e.Taken)
 	e.Since = e.Since.UTC().Truncate(time.Second)
 	if y := e.Since.Year(); y < 1 || y > 9999 {
 		e.Since = time.Time{} // JSON cannot hold other years
@@ -166,11 +188,22 @@ func texts(list []string) (out []string) {
 	return out
 }
 
+// hostLabels returns the valid ones in a list, within the limit.
+func hostLabels(list []string) (valid []string) {
+	for _, label := range list {
+		if avahi.CheckHost(label) == nil && len(valid) < maxEntries {
+			valid = append(valid, label)
+		}
+	}
+	return valid
+}
+
 // same compares all that the sources declare, so not Since.
 func same(a, b Entry) bool {
 	return a.ID == b.ID && a.Name == b.Name && a.As == b.As && a.Type == b.Type && a.Description == b.Description && a.Node == b.Node && a.Host == b.Host &&
 		a.Port == b.Port && a.Origin == b.Origin && a.Health == b.Health && a.Why == b.Why && a.Domain == b.Domain && a.MicroCloud == b.MicroCloud &&
-		a.Public == b.Public && a.Marked == b.Marked && a.Withheld == b.Withheld && slices.Equal(a.Addrs, b.Addrs) && slices.Equal(a.Texts(), b.Texts()) && slices.Equal(a.Subtypes, b.Subtypes)
+		a.Public == b.Public && a.Marked == b.Marked && a.Withheld == b.Withheld && slices.Equal(a.Addrs, b.Addrs) && slices.Equal(a.Texts(), b.Texts()) && slices.Equal(a.Subtypes, b.Subtypes) &&
+		slices.Equal(a.Names, b.Names) && a.ByName == b.ByName && a.Barred == b.Barred
 }
 
 // compare orders entries by type, then name, then node.

@@ -38,6 +38,7 @@ type remote struct {
 	have      Have      // the version that is kept here
 	entries   []Entry
 	problems  []Problem
+	complete  bool // see [Catalog.SetComplete]
 
 	busy   bool
 	fails  int
@@ -249,5 +250,6 @@ func (c *Catalog) store(f fetched) {
 	}
 	c.total += len(entries) - len(r.entries)
 	r.have, r.entries, r.problems = f.answer.Have, entries, cleanProblems(f.answer.Problems, f.node)
+	r.complete = f.answer.Complete
 	wait.Wake(c.changes)
 }

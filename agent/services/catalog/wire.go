@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -71,6 +72,7 @@ type Answer struct {
 	Same     bool            `json:"same,omitempty"` // the other member has this list already
 	Entries  json.RawMessage `json:"entries,omitempty"`
 	Problems []Problem       `json:"problems,omitempty"`
+	Complete bool            `json:"complete,omitempty"` // see [Catalog.SetComplete]
 }
 
 // list is what a member offers, as it sends it to others.
@@ -83,7 +85,7 @@ type list struct {
 
 // encode replaces the list by own and problems, and reports whether it changed. Entries beyond
 // the limit for one host are left out from the end, and reported as a problem.
-func (l *list) encode(own []Entry, problems []Problem) (changed bool) {
+func (l *list) encode(own []Entry, problems []Problem, complete bool) (changed bool) {
 	entries := make([]Entry, 0, len(own))
 	var b bytes.Buffer
 	b.WriteByte('[')
@@ -107,7 +109,7 @@ func (l *list) encode(own []Entry, problems []Problem) (changed bool) {
 	b.WriteByte(']')
 	l.problems = cleanProblems(problems, "")
 	problemText, _ := json.Marshal(l.problems) // only texts: this cannot fail
-	d := digest(append(b.Bytes()[:b.Len():b.Len()], problemText...))
+	d := digest(slices.Concat(b.Bytes(), problemText, strconv.AppendBool(nil, complete)))
 	if changed = d != l.have.Digest; changed {
 		l.have.Version++
 		l.have.Digest, l.entries, l.text = d, entries, b.Bytes()

@@ -48,7 +48,7 @@ func TestFullTexts(t *testing.T) {
 	}
 	var l list
 	l.encode([]Entry{{ID: "p", Name: "Printer", Type: "_ipp._tcp", Port: 631, Origin: File, TXT: txt, Subtypes: []string{"_universal"}},
-		{ID: "d", Name: "pi", Type: "_device-info._tcp", Origin: File}}, nil)
+		{ID: "d", Name: "pi", Type: "_device-info._tcp", Origin: File}}, nil, false)
 	got, err := decodeEntries(l.text, "n2")
 	if err != nil || len(got) != 2 || !slices.Equal(got[0].TXT, txt) || len(got[0].Subtypes) != 1 || got[1].Port != 0 || len(l.problems) > 0 {
 		t.Errorf("%+v %v %v", got, err, l.problems)
@@ -69,7 +69,7 @@ func FuzzDecodeEntries(f *testing.F) {
 		}
 		// A list that was read can be sent again without loss.
 		var l list
-		l.encode(got, nil)
+		l.encode(got, nil, false)
 		again, err := decodeEntries(l.text, "n1")
 		if err != nil || len(again) != len(got) {
 			t.Fatalf("%d entries, then %d: %v", len(got), len(again), err)

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"unicode"
 
 	"relevo.dev/relevo/avahi"
 )
@@ -18,16 +19,19 @@ import (
 //
 //   - kubelish: kubelish/service-name and service-type, both needed, and txt, one
 //     string; of several ports it applies to the one with the service's name.
-//   - external-mdns: external-mdns.blakecovarrubias.com/hostnames, a list; in a later
-//     version external-mdns.blake.github.io/publish, hostname, service-instance and
+//   - external-mdns: external-mdns.blakecovarrubias.com/hostnames, a list in place of the
+//     Service's name, and without-namespace. It answers for NAME-NAMESPACE.local, too.
+//     In ssiegel's fork: external-mdns.blake.github.io/publish, hostname, service-instance and
 //     service-txt, a JSON object of objects by port name.
 //   - external-dns: hostname, a list; target, a list; access; controller. They are for
 //     DNS at large: only a hostname below .local asks for an announcement.
+//
+// Of the others' annotations only those of external-dns apply to routes.
 const (
 	ours        = "relevo.dev/"
 	kubelish    = "kubelish/"
-	mdnsOld     = "external-mdns.blakecovarrubias.com/"
-	mdnsNew     = "external-mdns.blake.github.io/"
+	mdns        = "external-mdns.blakecovarrubias.com/"
+	mdnsFork    = "external-mdns.blake.github.io/"
 	externalOld = "external-dns.alpha.kubernetes.io/"
 	externalNew = "external-dns.kubernetes.io/" // since 0.22
 )
@@ -55,7 +59,7 @@ func keepAnnotations(all map[string]string) map[string]string {
 
 // readable reports whether relevo understands annotations like key.
 func readable(key string) bool {
-	return slices.ContainsFunc([]string{ours, kubelish, mdnsOld, mdnsNew, externalOld, externalNew}, func(p string) bool { return strings.HasPrefix(key, p) })
+	return slices.ContainsFunc([]string{ours, kubelish, mdns, mdnsFork, externalOld, externalNew}, func(p string) bool { return strings.HasPrefix(key, p) })
 }
 
 // wishes holds what the annotations of a Service ask for.
@@ -69,8 +73,7 @@ type wishes struct {
 	txt          []string
 	txts         map[string][]string // by port, beside txt
 	description  string
-	host         string // host label
-	ownHost      string // that of relevo.dev/host, which holds at the virtual IP, too
+	hosts        []string // host names without .local, the main one first; not all can be announced
 	public       bool
 	marked       bool // for other domains
 	withheld     bool
@@ -90,9 +93,18 @@ func readWishes(sv *Service) wishes {
 		return w
 	}
 	w.readExternalDNS(sv.Annotations)
-	w.readExternalMDNS(sv.Annotations)
+	w.readExternalMDNS(sv)
 	w.readKubelish(sv)
 	w.readOurs(sv.Annotations)
+	return w
+}
+
+// readRouteWishes leaves the name of a route's page to its host, unless an annotation of relevo sets it.
+func readRouteWishes(r *Route) wishes {
+	w := wishes{names: map[string]string{}, types: map[string]string{}}
+	w.readExternalDNS(r.Annotations)
+	w.name = ""
+	w.readOurs(r.Annotations)
 	return w
 }
 
@@ -138,11 +150,11 @@ func (w *wishes) readOurs(a map[string]string) {
 		case name == "description":
 			w.description = v
 		case name == "host":
-			if w.host = label(avahi.WithoutLocal(v)); w.host == "" || !strings.EqualFold(avahi.WithoutLocal(v), w.host) {
+			if host := hostOf(v); avahi.CheckHost(host) != nil {
 				w.complain(key, "%q: letters, digits and hyphens within are allowed", v)
-				w.host = ""
+			} else {
+				w.hosts = append([]string{host}, slices.DeleteFunc(w.hosts, func(other string) bool { return other == host })...)
 			}
-			w.ownHost = w.host
 		case name == "domains":
 			word := strings.ToLower(strings.TrimSpace(v))
 			w.marked = word == "true" || word == "yes"
@@ -174,28 +186,36 @@ func (w *wishes) readKubelish(sv *Service) {
 	}
 }
 
-func (w *wishes) readExternalMDNS(a map[string]string) {
-	if hosts := list(a[mdnsOld+"hostnames"]); len(hosts) > 0 {
-		w.asked = true
-		w.hostname(hosts[0])
+func (w *wishes) readExternalMDNS(sv *Service) {
+	a := sv.Annotations
+	hosts := list(a[mdns+"hostnames"])
+	if len(hosts) == 0 && strings.EqualFold(a[mdns+"without-namespace"], "true") {
+		hosts = []string{sv.Name}
 	}
-	_, publish := a[mdnsNew+"publish"]
+	for _, h := range hosts {
+		w.addHost(h)
+	}
+	for _, h := range hosts {
+		if long := hostOf(h) + "-" + sv.Namespace; avahi.CheckHost(long) == nil {
+			w.addHost(long)
+		}
+	}
+	_, publish := a[mdnsFork+"publish"]
 	w.asked = w.asked || publish
-	if h := a[mdnsNew+"hostname"]; h != "" {
-		w.asked = true
-		w.hostname(h)
+	if h := a[mdnsFork+"hostname"]; h != "" {
+		w.addHost(h)
 	}
-	if n := cleanName(a[mdnsNew+"service-instance"]); n != "" {
+	if n := cleanName(a[mdnsFork+"service-instance"]); n != "" {
 		w.asked, w.name = true, n
 	}
-	text := a[mdnsNew+"service-txt"]
+	text := a[mdnsFork+"service-txt"]
 	if text == "" {
 		return
 	}
 	w.asked = true
 	var byPort map[string]map[string]string
 	if err := json.Unmarshal([]byte(text), &byPort); err != nil {
-		w.complain(mdnsNew+"service-txt", "is no JSON object of objects: %v", err)
+		w.complain(mdnsFork+"service-txt", "is no JSON object of objects: %v", err)
 		return
 	}
 	for port, kv := range byPort {
@@ -212,9 +232,7 @@ func (w *wishes) readExternalDNS(a map[string]string) {
 	}
 	for _, h := range list(get("hostname")) {
 		if avahi.WithoutLocal(h) != strings.TrimSuffix(h, ".") {
-			w.asked = true
-			w.hostname(h)
-			break
+			w.addHost(h)
 		}
 	}
 	w.external = get("access") == "public"
@@ -225,19 +243,24 @@ func (w *wishes) readExternalDNS(a map[string]string) {
 	}
 }
 
-// hostname takes the first label of h as the instance name, and as the host label if there is
-// no other before .local.
-func (w *wishes) hostname(h string) {
-	first, _, more := strings.Cut(avahi.WithoutLocal(h), ".")
-	w.name = cmp.Or(cleanName(first), w.name)
-	if l := label(first); !more && strings.EqualFold(l, first) {
-		w.host = l
+// addHost asks for a host name. The first one also gives the instance name.
+func (w *wishes) addHost(name string) {
+	host := hostOf(name)
+	if w.asked = true; len(w.hosts) == 0 {
+		first, _, _ := strings.Cut(avahi.WithoutLocal(strings.TrimSpace(name)), ".")
+		w.name = cleanName(first)
+	}
+	if !slices.Contains(w.hosts, host) {
+		w.hosts = append(w.hosts, host)
 	}
 }
 
+// hostOf makes shop of what people write: Shop, shop.local, shop.local. with a final dot.
+func hostOf(name string) string { return strings.ToLower(avahi.WithoutLocal(strings.TrimSpace(name))) }
+
 // list splits "a, b,c".
 func list(s string) []string {
-	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ' ' })
+	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
 // txtOf returns the TXT strings of a port.

@@ -1,5 +1,5 @@
-// Package kubesvc turns the Services of Kubernetes into what can be announced on the LAN, gives LoadBalancer Services
-// their addresses, and writes the services of other domains into Kubernetes.
+// Package kubesvc turns the Services and routes of Kubernetes into what can be announced on the LAN, gives LoadBalancer
+// Services their addresses, and writes the services of other domains into Kubernetes.
 package kubesvc
 
 import (
@@ -15,12 +15,14 @@ import (
 // in the same order and with the same names on every host, so a new master offers what the
 // last one did.
 //
-//	services.go              this file: input and output, and which Services and ports
-//	services_annotations.go  annotations, relevo's and other programs'
-//	services_place.go        the address at which a port can be reached
-//	services_names.go        instance names and types, and which Service gets a contested name
-//	services_store.go        what is kept of the API's objects
-//	services_watch.go        how they come in
+//	kubesvc.go       this file: input and output, and which Services and ports
+//	annotations.go   annotations, relevo's and other programs'
+//	place.go         the address at which a port can be reached
+//	names.go         instance names and types, and which Service gets a contested name
+//	hosts.go         the same for host names
+//	routes.go        a page for each host name of an Ingress, an HTTPRoute or an IngressRoute
+//	store.go         what is kept of the API's objects; routes_read.go for routes
+//	watch.go         how they come in; routes_watch.go for routes
 
 // Service holds what is kept of a Service.
 type Service struct {
@@ -31,6 +33,7 @@ type Service struct {
 	ExternalIPs     []netip.Addr
 	LoadBalancer    []netip.Addr // addresses that a load balancer gave it
 	Class           string       // of the load balancer that it asks for; "" = the cluster's usual one
+	Pooled          bool         // MetalLB has given it its addresses, and serves no others
 	Families        []string     // IPv4, IPv6; empty = not known
 	Local           bool         // externalTrafficPolicy: Local, only nodes with an endpoint answer
 	Annotations     map[string]string
@@ -68,6 +71,8 @@ type View struct {
 	Services  []Service
 	Endpoints []Endpoints
 	Nodes     []Node
+	Routes    []Route
+	Gateways  []Gateway
 }
 
 // Mode chooses which Services are wanted.
@@ -95,12 +100,13 @@ type Place struct {
 	VIPHost string     // host label of VIP
 	// Down holds the addresses of hosts that are known to be off, even if Kubernetes still
 	// takes them for ready.
-	Down map[netip.Addr]bool
+	Down    map[netip.Addr]bool
+	Members []string // names of the hosts of this cluster
 }
 
-// Offer is one port of a Service as it can be reached from outside the cluster.
+// Offer is one port of a Service, or one host of a route, as it can be reached from outside the cluster.
 type Offer struct {
-	ID          string // namespace/name/port: stays while the port does
+	ID          string // namespace/name/port, or the host: stays while that does
 	Name        string // instance name, at most 63 bytes of UTF-8, unique in its type
 	Type        string // _http._tcp
 	Description string
@@ -108,12 +114,17 @@ type Offer struct {
 	Addrs       []netip.Addr // the best first
 	Port        int
 	TXT         []string
-	Public      bool // the community may see it
-	Marked      bool // other domains shall see it
-	Withheld    bool // they must not
+	Public      bool     // the community may see it
+	Marked      bool     // other domains shall see it
+	Withheld    bool     // they must not
+	Names       []string // the host labels that people have asked for; Host is the first of them
+	ByName      bool     // it answers only under that name, not at its address
+	Barred      bool     // it cannot be announced
+	Idle        bool     // because nothing serves it at the moment
+	Why         string   // the reason for that, or a remark
 }
 
-// maxOffers limits how many ports are announced: avahi-daemon gives one program 1024 objects,
+// maxOffers limits how many ports and host names are announced: avahi-daemon gives one program 1024 objects,
 // and other services of this host need some.
 const maxOffers = 800
 
@@ -133,7 +144,11 @@ func Translate(v View, s Settings, p Place) (offers []Offer, problems []string) 
 	})
 	for i := range services {
 		t.service(&services[i], s)
+		if services[i].isController() {
+			t.controllers = append(t.controllers, &services[i])
+		}
 	}
+	t.routes(v, s)
 	return t.finish(), t.problems
 }
 
@@ -146,31 +161,38 @@ func (s Settings) Wanted(sv *Service) bool {
 }
 
 func (s Settings) wanted(sv *Service, w wishes) bool {
-	if w.never || len(s.Namespaces) > 0 && !slices.Contains(s.Namespaces, sv.Namespace) {
+	if w.never || !s.covers(sv.Namespace) {
 		return false
 	}
 	return s.Mode == All || s.Mode == Annotated && w.asked
 }
 
+func (s Settings) covers(namespace string) bool {
+	return len(s.Namespaces) == 0 || slices.Contains(s.Namespaces, namespace)
+}
+
 // translation holds the state of one call of Translate.
 type translation struct {
-	place     Place
-	endpoints map[string][]Endpoints // by Service
-	nodes     []Node                 // sorted by name
-	self      *Node                  // this host's; nil = this host is no Node
-	ports     []wantedPort
-	problems  []string
-	unsaid    int // number of problems beyond maxProblems
+	place       Place
+	endpoints   map[string][]Endpoints // by Service
+	nodes       []Node                 // sorted by name
+	self        *Node                  // this host's; nil = this host is no Node
+	controllers []*Service             // the oldest first
+	ports       []wantedPort
+	problems    []string
+	unsaid      int // number of problems beyond maxProblems
 }
 
 // wantedPort is a port that is to be announced. It takes part in the choice of names even while
 // it has no endpoints: names must not change with the endpoints of another Service.
 type wantedPort struct {
-	offer Offer
-	sv    *Service
-	port  ServicePort
-	ready bool
+	offer            Offer
+	namespace, owner string // of its Service or route
+	port             ServicePort
+	ready            bool
 }
+
+func (p *wantedPort) key() string { return p.namespace + "/" + p.owner }
 
 func newTranslation(v View, p Place) *translation {
 	t := &translation{place: p, endpoints: map[string][]Endpoints{}, nodes: slices.Clone(v.Nodes)}
@@ -187,11 +209,15 @@ func newTranslation(v View, p Place) *translation {
 }
 
 func (t *translation) problem(sv *Service, format string, args ...any) {
+	t.complain("Service "+sv.key(), fmt.Sprintf(format, args...))
+}
+
+func (t *translation) complain(object, text string) {
 	if len(t.problems) == maxProblems {
 		t.unsaid++
 		return
 	}
-	t.problems = append(t.problems, "Service "+sv.key()+": "+fmt.Sprintf(format, args...))
+	t.problems = append(t.problems, object+": "+text)
 }
 
 // service adds the ports of a Service, and notes what is wrong with it.
@@ -224,7 +250,7 @@ func (t *translation) service(sv *Service, s Settings) {
 		if complaint != "" {
 			t.problem(sv, "%s", complaint)
 		}
-		mine = append(mine, wantedPort{sv: sv, port: port, offer: Offer{
+		mine = append(mine, wantedPort{namespace: sv.Namespace, owner: sv.Name, port: port, offer: Offer{
 			ID: sv.key() + "/" + port.key(), Name: w.nameOf(sv, port), Type: typ, Description: w.description, TXT: w.txtOf(port), Public: w.public,
 			Marked: w.marked, Withheld: w.withheld,
 		}})
@@ -233,7 +259,16 @@ func (t *translation) service(sv *Service, s Settings) {
 	for i := range mine {
 		m := &mine[i]
 		nodes, ready := t.ready(sv, m.port)
-		m.ready = ready && t.locate(m, w, nodes)
+		at, reachable := t.locate(sv, m.port, w, nodes)
+		if m.ready = ready && reachable; m.ready {
+			m.offer.Addrs, m.offer.Port, m.offer.Host = at.addrs, at.port, at.host
+			m.offer.askHosts(w.hosts)
+		}
+	}
+	if len(mine) > 0 && len(w.hosts) > 0 && !slices.ContainsFunc(mine, func(m wantedPort) bool { return m.ready }) {
+		o := &mine[0].offer
+		mine[0].ready, o.Barred, o.Idle = true, true, true
+		o.Why = "Service " + sv.key() + " has no ready endpoint or no address, so " + w.hosts[0] + ".local is not announced"
 	}
 	t.ports = append(t.ports, mine...)
 }
@@ -253,18 +288,19 @@ func (t *translation) finish() []Offer {
 	giveNames(t.ports)
 	t.giveHosts()
 	var out []Offer
-	left := 0
+	room, left := maxOffers, 0
 	for _, p := range t.ports {
-		switch {
+		switch size := 1 + len(p.offer.Names); {
 		case !p.ready:
-		case len(out) == maxOffers:
+		case size > room:
 			left++
 		default:
+			room -= size
 			out = append(out, p.offer)
 		}
 	}
 	if left > 0 {
-		t.problems = append(t.problems, fmt.Sprintf("%d ports of Services are not announced: %d are, which is as many as one host may; choose with kubernetes.namespaces or kubernetes.selector", left, maxOffers))
+		t.problems = append(t.problems, fmt.Sprintf("%d ports of Services and hosts of routes are not announced: one host may have %d ports, pages and names; choose with kubernetes.namespaces or kubernetes.selector", left, maxOffers))
 	}
 	if t.unsaid > 0 {
 		t.problems = append(t.problems, fmt.Sprintf("%d more things are wrong with annotations of Services", t.unsaid))

@@ -137,12 +137,12 @@ func TestTranslate(t *testing.T) {
 		"a type and texts":           {view(edited(t, `relevo.dev/publish": "true"`, `relevo.dev/type": "ipp", "relevo.dev/txt.path": "/x y", "relevo.dev/txt.a": ""`)), annotated, atVIP, `default/web/http: web|_ipp._tcp home-kubernetes 192.168.1.100 30080 ["a=" "path=/x y"]` + "\n"},
 		"kubelish":                   {view(edited(t, `relevo.dev/publish": "true"`, `kubelish/service-name": "Example", "kubelish/service-type": "_example._tcp", "kubelish/txt": "hello"`)), annotated, atVIP, `default/web/http: Example|_example._tcp home-kubernetes 192.168.1.100 30080 ["hello"]` + "\n"},
 		"kubelish without a type":    {view(edited(t, `relevo.dev/publish": "true"`, `kubelish/service-name": "Example"`)), annotated, atVIP, ""},
-		"external-mdns":              {view(edited(t, `relevo.dev/publish": "true"`, `external-mdns.blakecovarrubias.com/hostnames": "foo, bar"`)), annotated, atVIP, "default/web/http: foo|_http._tcp home-kubernetes 192.168.1.100 30080\n"},
+		"external-mdns":              {view(edited(t, `relevo.dev/publish": "true"`, `external-mdns.blakecovarrubias.com/hostnames": "foo, bar"`)), annotated, atVIP, "default/web/http: foo|_http._tcp foo 192.168.1.100 30080\n"},
 		"external-mdns, later":       {view(edited(t, `relevo.dev/publish": "true"`, `external-mdns.blake.github.io/service-instance": "I", "external-mdns.blake.github.io/service-txt": "{\"http\": {\"path\": \"/e\"}}"`)), annotated, atVIP, `default/web/http: I|_http._tcp home-kubernetes 192.168.1.100 30080 ["path=/e"]` + "\n"},
 		"external-mdns, publish":     {view(edited(t, `relevo.dev/publish": "true"`, `external-mdns.blake.github.io/publish": ""`)), annotated, atVIP, "default/web/http: web|_http._tcp home-kubernetes 192.168.1.100 30080\n"},
 		"external-dns, public":       {view(edited(t, `relevo.dev/publish": "true"`, `external-dns.alpha.kubernetes.io/hostname": "shop.example.org"`)), annotated, atVIP, ""},
-		"external-dns, local":        {view(edited(t, `relevo.dev/publish": "true"`, `external-dns.kubernetes.io/hostname": "shop.local."`)), annotated, atVIP, "default/web/http: shop|_http._tcp home-kubernetes 192.168.1.100 30080\n"},
-		"external-dns, capitals":     {view(edited(t, `relevo.dev/publish": "true"`, `external-dns.kubernetes.io/hostname": "shop.LOCAL"`)), annotated, atVIP, "default/web/http: shop|_http._tcp home-kubernetes 192.168.1.100 30080\n"},
+		"external-dns, local":        {view(edited(t, `relevo.dev/publish": "true"`, `external-dns.kubernetes.io/hostname": "shop.local."`)), annotated, atVIP, "default/web/http: shop|_http._tcp shop 192.168.1.100 30080\n"},
+		"external-dns, capitals":     {view(edited(t, `relevo.dev/publish": "true"`, `external-dns.kubernetes.io/hostname": "shop.LOCAL"`)), annotated, atVIP, "default/web/http: shop|_http._tcp shop 192.168.1.100 30080\n"},
 		"external-dns, other's":      {view(edited(t, `relevo.dev/publish": "true"`, `external-dns.kubernetes.io/hostname": "shop.local", "external-dns.kubernetes.io/controller": "other"`)), annotated, atVIP, ""},
 		"a host of its own":          {view(edited(t, append(status(`{"ip": "192.168.1.200"}`), `relevo.dev/publish`, `relevo.dev/host": "shop.local", "relevo.dev/publish`)...)), annotated, atVIP, "default/web/http: web|_http._tcp shop 192.168.1.200 80\n"},
 		"its own host at the VIP":    {view(edited(t, `relevo.dev/publish`, `relevo.dev/host": "shop", "relevo.dev/publish`)), annotated, atVIP, "default/web/http: web|_http._tcp shop 192.168.1.100 30080\n"},
@@ -359,7 +359,7 @@ func TestHostsAreUnique(t *testing.T) {
 	for _, o := range offers {
 		got = append(got, o.Host)
 	}
-	if want := []string{"shop", "shop-192-168-1-2", "shop", "home-kubernetes-192-168-1-3"}; !slices.Equal(got, want) {
+	if want := []string{"shop", "b-default", "shop", "d-default"}; !slices.Equal(got, want) {
 		t.Errorf("%q", got)
 	}
 }

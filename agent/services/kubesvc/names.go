@@ -150,9 +150,9 @@ func giveNames(ports []wantedPort) {
 		for n := 0; taken[p.identity()]; n++ {
 			switch n {
 			case 0:
-				p.offer.Name = withSuffix(own, " ("+p.sv.Namespace+")")
+				p.offer.Name = withSuffix(own, " ("+p.namespace+")")
 			case 1:
-				p.offer.Name = withSuffix(own, " ("+p.sv.key()+")")
+				p.offer.Name = withSuffix(own, " ("+p.key()+")")
 			default:
 				p.offer.Name = withSuffix(own, " ("+p.offer.ID+strings.Repeat("'", n-2)+")")
 			}

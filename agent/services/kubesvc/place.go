@@ -6,35 +6,56 @@ import (
 	"slices"
 )
 
+// location is where a port can be reached.
+type location struct {
+	addrs []netip.Addr // empty = at the host that announces
+	port  int
+	host  string // a label for the first address
+}
+
 // locate finds the address at which a port can be reached, and returns false if there is none.
 // It prefers the address of an annotation, then a load balancer's, then an external one, then
 // the node port: at the virtual IP, which follows the master, else at a Node.
-func (t *translation) locate(m *wantedPort, w wishes, endpoints []string) bool {
-	sv := m.sv
-	for _, addrs := range [][]netip.Addr{w.targets, sv.LoadBalancer, sv.ExternalIPs} {
-		if addrs = t.order(addrs); len(addrs) > 0 {
-			m.offer.Addrs, m.offer.Port = addrs, m.port.Port
-			m.offer.Host = cmp.Or(w.ownHost, t.hostOf(addrs[0], cmp.Or(w.host, label(sv.Name+"-"+sv.Namespace))))
-			return m.offer.Port > 0
+func (t *translation) locate(sv *Service, port ServicePort, w wishes, endpoints []string) (location, bool) {
+	balanced := sv.LoadBalancer
+	if sv.Class == "" && !sv.Pooled {
+		balanced = t.withVIP(balanced)
+	}
+	for _, addrs := range [][]netip.Addr{w.targets, balanced, sv.ExternalIPs} {
+		if addrs = t.order(addrs); len(addrs) == 0 {
+			continue
 		}
+		if addrs[0] == t.place.VIP {
+			return location{addrs, port.Port, t.place.VIPHost}, port.Port > 0
+		}
+		return location{addrs, port.Port, label(sv.Name + "-" + sv.Namespace)}, port.Port > 0
 	}
-	if m.port.NodePort == 0 {
-		return false
-	}
-	m.offer.Port = m.port.NodePort
-	if t.place.VIP.IsValid() && family(sv, t.place.VIP) && t.servesHere(sv, endpoints) {
-		m.offer.Addrs, m.offer.Host = []netip.Addr{t.place.VIP}, cmp.Or(w.ownHost, t.place.VIPHost)
-		return true
-	}
-	if len(t.nodes) == 0 { // this host runs it, as far as is known
-		return true
+	switch {
+	case port.NodePort == 0:
+		return location{}, false
+	case t.place.VIP.IsValid() && family(sv, t.place.VIP) && t.servesHere(sv, endpoints):
+		return location{[]netip.Addr{t.place.VIP}, port.NodePort, t.place.VIPHost}, true
+	case len(t.nodes) == 0: // this host runs it, as far as is known
+		return location{port: port.NodePort}, true
 	}
 	name, addr := t.node(sv, endpoints, w.external)
 	if !addr.IsValid() {
-		return false
+		return location{}, false
 	}
-	m.offer.Addrs, m.offer.Host = []netip.Addr{addr}, label(name+"-kube")
-	return true
+	return location{[]netip.Addr{addr}, port.NodePort, label(name + "-kube")}, true
+}
+
+// withVIP adds the virtual IP to the addresses of a load balancer if this host's own is among them. One that lists
+// Nodes, as k3s's ServiceLB does, opens its ports on all their addresses.
+func (t *translation) withVIP(addrs []netip.Addr) []netip.Addr {
+	if !t.place.VIP.IsValid() || t.place.VIP.Is4() != t.place.Addr.Is4() || !slices.Contains(addrs, t.place.Addr) {
+		return addrs
+	}
+	return append(slices.Clone(addrs), t.place.VIP)
+}
+
+func (t *translation) isNode(a netip.Addr) bool {
+	return slices.ContainsFunc(t.nodes, func(n Node) bool { return slices.Contains(n.Internal, a) || slices.Contains(n.External, a) })
 }
 
 // servesHere reports whether node ports answer at this host's addresses. While no Node is
@@ -105,30 +126,6 @@ func (t *translation) down(a netip.Addr) bool {
 		}
 	}
 	return false
-}
-
-// hostOf returns the host label for an address: that of the virtual IP, or own.
-func (t *translation) hostOf(a netip.Addr, own string) string {
-	if a == t.place.VIP {
-		return t.place.VIPHost
-	}
-	return own
-}
-
-// giveHosts makes sure that a host label stands for one address only: the first offer that has
-// it keeps it.
-func (t *translation) giveHosts() {
-	taken := map[string]netip.Addr{t.place.VIPHost: t.place.VIP}
-	for i := range t.ports {
-		o := &t.ports[i].offer
-		if o.Host == "" || len(o.Addrs) == 0 {
-			continue
-		}
-		if was, ok := taken[o.Host]; ok && was != o.Addrs[0] {
-			o.Host = label(o.Host[:min(len(o.Host), 40)] + "-" + o.Addrs[0].String())
-		}
-		taken[o.Host] = o.Addrs[0]
-	}
 }
 
 // family reports whether a Service answers at addresses of a's family.

@@ -123,6 +123,7 @@ func convertService(o *kube.APIService) (Service, bool) {
 	}
 	if s.Type == "LoadBalancer" {
 		s.LoadBalancer, s.Class = addrs(lb), o.Spec.Class
+		s.Pooled = o.Annotations["metallb.io/ip-allocated-from-pool"]+o.Annotations["metallb.universe.tf/ip-allocated-from-pool"] != ""
 	}
 	for _, p := range o.Spec.Ports[:min(len(o.Spec.Ports), maxPorts)] {
 		port := ServicePort{Name: p.Name, Protocol: p.Protocol, App: p.AppProtocol, Port: p.Port}

@@ -1,46 +1,54 @@
 package kubesvc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Watcher follows the Services of a cluster, their endpoints and its Nodes. It keeps what it
+// Watcher follows the Services and routes of a cluster, the endpoints and the Nodes. It keeps what it
 // knows while the API server is away; the next list corrects that in one step.
 type Watcher struct {
-	c        *kube.Client
-	settings Settings
-	selector string
-	log      *slog.Logger
-	changes  chan struct{} // buffered by one
-	first    chan struct{} // closed when the first Service is wanted
-	once     sync.Once
+	c             *kube.Client
+	settings      Settings
+	selector      string
+	log           *slog.Logger
+	changes       chan struct{} // buffered by one
+	first         chan struct{} // closed when the first Service or route is wanted
+	wantEndpoints func()        // closes first
+	impatient     atomic.Bool   // the view no longer waits for the routes
 
 	services *store[kube.APIService, Service]
 	slices   *store[kube.APISlice, Endpoints]
 	nodes    *store[kube.APINode, Node]
+	routes   *routeStores // nil in the mode Balanced
 
 	mu       sync.Mutex
 	troubles map[string]error // by resource
 }
 
 // NewWatcher returns a watcher that does nothing until [Watcher.Run]. selector is a label
-// selector for Services, "" = all. The API server applies it, so no others are sent.
+// selector for Services and routes, "" = all. The API server applies it, so no others are sent.
 func NewWatcher(c *kube.Client, s Settings, selector string, log *slog.Logger) *Watcher {
 	w := &Watcher{c: c, settings: s, selector: selector, log: log, changes: make(chan struct{}, 1), first: make(chan struct{}), troubles: map[string]error{}}
+	w.wantEndpoints = sync.OnceFunc(func() { close(w.first) })
+	if s.Mode != Balanced {
+		w.routes = newRouteStores(w)
+	}
 	w.services = newStore(maxServices, w.changed, func(o *kube.APIService) (Service, bool) {
-		sv, want := convertService(o)
-		want = want && s.Wanted(&sv)
-		if want {
-			w.once.Do(func() { close(w.first) })
+		sv, valid := convertService(o)
+		if valid && s.Wanted(&sv) {
+			w.wantEndpoints()
+			return sv, true
 		}
-		return sv, want
+		return sv, valid && w.routes != nil && sv.isController()
 	})
 	w.slices = newStore(maxSlices, w.changed, convertSlice)
 	w.nodes = newStore(maxNodes, w.changed, convertNode)
@@ -60,13 +68,26 @@ func (w *Watcher) View() (v View, synced bool) {
 	v.Services, s1 = w.services.values()
 	v.Endpoints, s2 = w.slices.values()
 	v.Nodes, s3 = w.nodes.values()
-	return v, s1 && (len(v.Services) == 0 || s2 && s3)
+	if w.routes != nil {
+		var s4 bool
+		v.Routes, v.Gateways, s4 = w.routes.values()
+		s1 = s1 && (s4 || w.impatient.Load())
+	}
+	select {
+	case <-w.first:
+		return v, s1 && s2 && s3
+	default:
+		return v, s1
+	}
 }
 
 // Trouble returns why the view is old or incomplete, "" if it is neither.
 func (w *Watcher) Trouble() string {
 	w.mu.Lock()
 	err := errors.Join(w.troubles["services"], w.troubles["endpointslices"], w.troubles["nodes"])
+	for _, resource := range []string{"ingresses", "apiservices", "ingressroutes", "httproutes", "gateways"} {
+		err = cmp.Or(err, w.troubles[resource]) // one is enough: they mostly have the same cause
+	}
 	w.mu.Unlock()
 	if err != nil {
 		return err.Error()
@@ -79,6 +100,8 @@ func (w *Watcher) Trouble() string {
 		return fmt.Sprintf(more, maxSlices, "EndpointSlices")
 	case w.nodes.isFull():
 		return fmt.Sprintf(more, maxNodes, "Nodes")
+	case w.routes != nil && w.routes.isFull():
+		return fmt.Sprintf(more, maxRoutes, "routes of one kind")
 	}
 	return ""
 }
@@ -114,11 +137,14 @@ func explainFollow(resource string, err error) error {
 	return fmt.Errorf("follow %s: %w", resource, err)
 }
 
-// Run follows Services until ctx ends, and their endpoints and the Nodes as soon as a Service
+// Run follows Services and routes until ctx ends, and the endpoints and the Nodes as soon as one
 // is wanted.
 func (w *Watcher) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { runMirror(ctx, w, kube.CoreV1, "services", w.selector, w.services) })
+	if w.routes != nil {
+		wg.Go(func() { w.followRoutes(ctx) })
+	}
 	select {
 	case <-w.first:
 		wg.Go(func() { runMirror(ctx, w, kube.DiscoveryV1, "endpointslices", serviceLabel, w.slices) })

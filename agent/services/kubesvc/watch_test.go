@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -18,15 +19,16 @@ import (
 
 // fakeAPI lists its items and sends events to the open watches.
 type fakeAPI struct {
-	mu      sync.Mutex
-	version int
-	items   map[string]map[string]string // resource, key: object
-	watches map[string][]chan string
-	history []fakeEvent
-	oldest  map[string]int // resource: watches from before that are too old
-	deny    int            // status code for everything; 0 = none
-	lists   map[string]int
-	query   map[string]string // of the newest list
+	mu        sync.Mutex
+	version   int
+	items     map[string]map[string]string // resource, key: object
+	watches   map[string][]chan string
+	history   []fakeEvent
+	oldest    map[string]int // resource: watches from before that are too old
+	forbidden []string       // resources
+	deny      int            // status code for everything; 0 = none
+	lists     map[string]int
+	query     map[string]string // of the newest list
 }
 
 type fakeEvent struct {
@@ -61,6 +63,11 @@ func (f *fakeAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		code := f.deny
 		f.mu.Unlock()
 		status(w, code)
+		return
+	}
+	if slices.Contains(f.forbidden, resource) {
+		f.mu.Unlock()
+		status(w, http.StatusForbidden)
 		return
 	}
 	q := r.URL.Query()

@@ -45,7 +45,8 @@ func shows[T any](show func(p *Printer, v T)) func(p *Printer, b []byte) (any, e
 
 // shown lists the functions that print the answers of an agent.
 var shown = []func(p *Printer, b []byte) (any, error){
-	shows(ShowStatus), shows(showMembers), shows(showHistory), shows(showExplanation), shows(func(p *Printer, s api.Services) { showServices(p, s, "none") }), shows(showBrowsed),
+	shows(ShowStatus), shows(showMembers), shows(showHistory), shows(showExplanation), shows(func(p *Printer, s api.Services) { showServices(p, s, "none") }),
+	shows(func(p *Printer, s api.Services) { showBrowsed(p, s, map[string]bool{}) }),
 	shows(showAudit), shows(showTokens), shows(showRotation), shows(showCredentials), shows(showFindings), shows(ShowProblems),
 	shows(func(p *Printer, h api.Health) { showHealth(p, h, nil) }),
 	shows(func(p *Printer, h api.Health) { showHealth(p, h, []string{"n1"}) }),

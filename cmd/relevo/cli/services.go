@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -20,32 +22,46 @@ import (
 const (
 	avahiBrowseTime    = 5 * time.Second
 	zeroconfBrowseTime = 16 * time.Second
+	browseInterval     = 250 * time.Millisecond
 )
 
 func newServicesCommand(a *App) *cobra.Command {
 	var browse bool
 	var kind, node string
 	var limit time.Duration
-	var emptyMessage string // what to print if nothing is left to list
+	var emptyMessage string     // what to print if nothing is left to list
+	var printed map[string]bool // the services that --browse has shown
+	var isLive func() bool      // whether it shows them as they are found
 	return QueryCommand[api.Services]{
 		Use:   "services",
 		Short: "List the services of the cluster, or of the whole LAN",
 		Long: "List the services of all members: the agents' own, those of files in\n" +
 			"/etc/relevo/services.d, of Kubernetes, and of Cloudy's ring. HEALTH is ok (its check\n" +
 			"passes), unchecked, checking, failing (it is not announced meanwhile) or refused (it\n" +
-			"cannot be announced; WHY gives the reason). What other domains publish is listed, too.\n" +
+			"cannot be announced; WHY gives the reason). URL has the names in .local that lead to it.\n" +
+			"What other domains publish is listed, too.\n" +
 			"-o haproxy prints an HAProxy configuration for all HTTP services.",
 		Flags: func(cmd *cobra.Command) {
-			cmd.Flags().BoolVar(&browse, "browse", false, "list what any device announces on the LAN")
+			cmd.Flags().BoolVar(&browse, "browse", false, "list what any device announces on the LAN, as it is found")
 			cmd.Flags().StringVar(&kind, "type", "", "list only this `type`, such as http or _http._tcp")
 			cmd.Flags().StringVar(&node, "node", "", "list only the services of this `host`")
 			addArgumentForFlag(cmd, "node", "NODE")
 			cmd.Flags().DurationVar(&limit, "for", -1, "how long to browse (default: 5s with avahi-daemon, 16s without)")
 			cmd.Flags().Lookup("for").DefValue = "0s" // or the help would show -1ns
+			isLive = func() bool {
+				return cmd.Flag("output").Value.String() == string(FormatTable) && cmd.Flag("watch").Value.String() == "false"
+			}
 		},
 		Ask: func(ctx context.Context, c *api.Client, _ []string) (services api.Services, err error) {
 			if browse {
-				services, err = browseServices(ctx, c, limit)
+				printed = map[string]bool{}
+				services, err = browseServices(ctx, c, limit, func(found []api.Service) {
+					if isLive() {
+						p := a.NewPrinter()
+						showFound(p, slices.DeleteFunc(slices.Clone(found), func(s api.Service) bool { return !matchesService(s, kind, node) }), printed)
+						fmt.Fprint(a.Stdout, p.String())
+					}
+				})
 			} else {
 				services, err = c.Services(ctx)
 			}
@@ -58,7 +74,7 @@ func newServicesCommand(a *App) *cobra.Command {
 		HAProxy: haproxyConfig,
 		Show: func(p *Printer, s api.Services, _ []string) {
 			if browse {
-				showBrowsed(p, s)
+				showBrowsed(p, s, printed)
 			} else {
 				showServices(p, s, emptyMessage)
 			}
@@ -100,14 +116,15 @@ func explainNoServices(ctx context.Context, c *api.Client, kind, node string) st
 }
 
 // browseServices asks the agent until every host on the LAN has had time to answer it. A negative
-// limit means the default for the agent's mDNS backend.
-func browseServices(ctx context.Context, c *api.Client, limit time.Duration) (services api.Services, err error) {
-	ticker := time.NewTicker(time.Second)
+// limit means the default for the agent's mDNS backend. onAnswer gets all that is known so far.
+func browseServices(ctx context.Context, c *api.Client, limit time.Duration, onAnswer func([]api.Service)) (services api.Services, err error) {
+	ticker := time.NewTicker(browseInterval)
 	defer ticker.Stop()
 	for begin := time.Now(); ; {
 		if services, err = c.Browse(ctx); err != nil {
 			return services, err
 		}
+		onAnswer(services.Services)
 		enough := limit
 		if limit < 0 {
 			enough = avahiBrowseTime
@@ -126,22 +143,33 @@ func browseServices(ctx context.Context, c *api.Client, limit time.Duration) (se
 	}
 }
 
-// showBrowsed writes a table of the services that other hosts announce on the LAN.
-func showBrowsed(p *Printer, s api.Services) {
-	if s.Backend == "off" {
+// showBrowsed writes the services that other hosts announce on the LAN, except those in printed.
+func showBrowsed(p *Printer, s api.Services, printed map[string]bool) {
+	switch {
+	case s.Backend == "off":
 		p.Text("mDNS is turned off: see mdns.backend in the configuration.")
-		return
-	}
-	if len(s.Services) == 0 {
+	case len(s.Services)+len(printed) == 0:
 		p.Text("No other host announces a service on this network.")
-		return
+	default:
+		showFound(p, s.Services, maps.Clone(printed))
 	}
-	var rows [][]Span
-	for _, v := range s.Services {
-		rows = append(rows, []Span{{Text: v.Name}, {Text: avahi.TypeName(v.Type)}, {Text: v.Type}, {Text: Dash(v.Host)},
-			{Text: Dash(firstAddress(v))}})
+}
+
+// showFound writes a row for each service that is not in printed, and adds it there. The columns have fixed widths,
+// since later rows are not known yet.
+func showFound(p *Printer, services []api.Service, printed map[string]bool) {
+	widths := []int{24, 14, 18, 16, 0}
+	for _, v := range services {
+		id := fmt.Sprintf("%q %q %q", v.Name, v.Type, firstAddress(v))
+		if printed[id] {
+			continue
+		}
+		if len(printed) == 0 {
+			p.writeRow([]Span{{Faint, "NAME"}, {Faint, "WHAT"}, {Faint, "TYPE"}, {Faint, "HOST"}, {Faint, "ADDRESS"}}, widths)
+		}
+		printed[id] = true
+		p.writeRow([]Span{{Text: v.Name}, {Text: avahi.TypeName(v.Type)}, {Text: v.Type}, {Text: Dash(v.Host)}, {Text: Dash(firstAddress(v))}}, widths)
 	}
-	p.Table([]string{"NAME", "WHAT", "TYPE", "HOST", "ADDRESS"}, rows)
 }
 
 // showServices writes the services' problems and a table of the services, or emptyMessage if there are no services.
@@ -160,6 +188,10 @@ func showServices(p *Printer, s api.Services, emptyMessage string) {
 	if showDNSNames {
 		head = slices.Insert(head, nameColumn, "DNS NAME")
 	}
+	showURLs := slices.ContainsFunc(s.Services, func(v api.Service) bool { return len(v.URLs) > 0 })
+	if showURLs {
+		head = slices.Insert(head, nameColumn, "URL")
+	}
 	var rows [][]Span
 	for _, v := range s.Services {
 		row := []Span{{Text: v.Name}, {Text: avahi.TypeName(v.Type)}, {Text: v.Type}, {Text: Dash(v.Node)},
@@ -167,7 +199,13 @@ func showServices(p *Printer, s api.Services, emptyMessage string) {
 		if showDNSNames {
 			row = slices.Insert(row, nameColumn, Span{Text: Dash(v.DNSName)})
 		}
+		if showURLs {
+			row = slices.Insert(row, nameColumn, Span{Text: Dash(cmp.Or(v.URLs...))})
+		}
 		rows = append(rows, row)
+		for _, further := range v.URLs[min(1, len(v.URLs)):] {
+			rows = append(rows, append(make([]Span, nameColumn), Span{Text: further}))
+		}
 	}
 	p.Table(head, rows)
 }

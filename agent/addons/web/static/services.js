@@ -21,8 +21,11 @@ function describe(service) {
   const place = (ip.includes(':') ? `[${ip}]` : ip) + (service.port ? `:${service.port}` : '');
   const path = service.txt?.find(text => /^path=/i.test(text))?.slice(5).replace(/^\//, '') ?? '';
   const opens = schemes.has(type) && /^([\w.-]+|\[[\da-f:]+\]):\d+$/i.test(place);
-  return {...service, ip, kind: word('type', type), down: service.health === 'failing',
-    address: opens && path ? `${place}/${path}` : place, url: opens && `${schemes.get(type)}://${place}/${path}`};
+  const described = {...service, ip, kind: word('type', type), down: service.health === 'failing'};
+  const named = service.urls?.[0]?.match(/^https?:\/\/([a-z\d-]+\.local(?::\d+)?(?:\/.*?)?)\/?$/);
+  if (named) return {...described, address: named[1], url: named[0]}; // An ingress controller answers only by name.
+  if (service.health === 'refused' && service.origin === 'kubernetes') return {...described, address: '', url: false, unannounced: true};
+  return {...described, address: opens && path ? `${place}/${path}` : place, url: opens && `${schemes.get(type)}://${place}/${path}`};
 }
 
 // lost returns the services of boards that are off. Agents forget them, and people look for them.
@@ -58,7 +61,7 @@ const where = s => s.domain || s.micro_cloud || (s.origin === 'file' || s.origin
 function tile(s) {
   const content = [initial(s.name), h('div',
     h('p', h('strong', h('bdi', s.name))), s.description && h('p', h('bdi', s.description)), h('p.address', h('bdi', s.address)),
-    h('p.quiet', s.down ? silence(s) : [h('bdi', s.kind), ' · ', h('bdi', where(s))]))];
+    h('p.quiet', s.down ? silence(s) : [h('bdi', s.kind), ' · ', h('bdi', where(s))]), s.unannounced && h('p', said(s.why)))];
   return h('li', s.url && !s.down ? h('a.card.tile', opening(s.url), content) : h(s.down ? 'div.card.tile.down' : 'div.card.tile', content));
 }
 
@@ -71,7 +74,7 @@ function table(services) {
     h('th', {scope: 'row'}, h('bdi', s.name), s.description && h('p.quiet', h('bdi', s.description))),
     [s.host || s.node || s.dns_name, s.ip, s.port, s.micro_cloud || s.domain || s.origin !== 'browsed' && known.status.cluster]
       .map((text, i) => h('td', {'data-column': columns[i + 1]}, h('bdi', text))),
-    h('td', s.down ? [silence(s), h('p', said(s.why))] : s.url && h('a', {...opening(s.url), 'aria-label': `${t('open')}: ${s.name}`}, t('open'))));
+    h('td', s.down ? [silence(s), h('p', said(s.why))] : s.unannounced ? said(s.why) : s.url && h('a', {...opening(s.url), 'aria-label': `${t('open')}: ${s.name}`}, t('open'))));
   return h('div.card.table', h('table', {'aria-label': t('services.announced')},
     h('thead', h('tr', columns.map(name => h('th', {scope: 'col'}, name)))),
     h('tbody', services.map(row))));

@@ -131,6 +131,9 @@ func parse(c content, node string) (entries []catalog.Entry, specs map[string]ch
 			}
 			e := catalog.Entry{ID: id, Name: wild.Replace(sv.Name), Type: sv.Type, Subtypes: sv.Subtypes, Description: sv.Description, Host: sv.Host, Port: sv.Port, TXT: sv.TXT, Public: sv.Public,
 				Marked: sv.Marked, Withheld: sv.Withheld}
+			if sv.OwnsHost {
+				e.Names = []string{strings.ToLower(sv.Host)}
+			}
 			if sv.Addr.IsValid() {
 				e.Addrs = []netip.Addr{sv.Addr}
 			}

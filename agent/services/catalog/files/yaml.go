@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/services/catalog/check"
 	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/yamlread"
+	"relevo.dev/relevo/avahi"
 )
 
 // Service is one service as a file describes it.
@@ -25,6 +26,7 @@ type Service struct {
 	Subtypes    []string
 	Description string
 	Host        string     // host name for Addr; "" = made from the address
+	OwnsHost    bool       // relevo announces Host. A file of Avahi only refers to a name that some device has
 	Addr        netip.Addr // zero = this host's own
 	Port        int
 	TXT         []string
@@ -131,7 +133,13 @@ func (d *decoder) serviceFields(s *Service) []yamlread.Field {
 		{Key: "port", Required: true, Read: lenient(d.Integer(&s.Port, 1, 65535))},
 		{Key: "description", Read: d.text(store(&s.Description))},
 		{Key: "txt", Read: d.txt(&s.TXT)},
-		{Key: "host", Read: d.text(store(&s.Host))},
+		{Key: "host", Read: d.text(func(v string) error {
+			s.Host, s.OwnsHost = avahi.WithoutLocal(v), v != ""
+			if err := avahi.CheckHost(s.Host); s.OwnsHost && err != nil {
+				return fmt.Errorf("%s is no name such as shop or shop.local: %w", yamlread.Quote(v), err)
+			}
+			return nil
+		})},
 		{Key: "address", Read: d.text(func(v string) error {
 			a, err := netip.ParseAddr(v)
 			if v != "" && (err != nil || a.IsUnspecified() || a.IsMulticast() || a.IsLoopback() || a.Zone() != "") {

@@ -1,0 +1,190 @@
+package kubesvc
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"relevo.dev/relevo/avahi"
+)
+
+func decoded[O any](t testing.TB, text string) *O {
+	t.Helper()
+	var o O
+	if err := json.Unmarshal([]byte(text), &o); err != nil {
+		t.Fatalf("%v in %s", err, text)
+	}
+	return &o
+}
+
+// object has the name r. Its parts are the insides of JSON objects.
+func object(annotations, spec, status string) string {
+	return fmt.Sprintf(`{"metadata": {"name": "r", "namespace": "default", "annotations": {%s}}, "spec": {%s}, "status": {%s}}`, annotations, spec, status)
+}
+
+// showNames writes each offer as a line: name|type names first-address port texts, and why.
+func showNames(offers []Offer) string {
+	var lines []string
+	for _, o := range offers {
+		line := fmt.Sprint(o.Name, "|", o.Type, " ", o.Names, " ", o.Addrs[:min(1, len(o.Addrs))], " ", o.Port, " ", strings.Join(o.TXT, ","))
+		if o.Barred {
+			line = o.Name + " barred"
+		}
+		lines = append(lines, strings.TrimSpace(line))
+	}
+	return strings.Join(lines, "\n")
+}
+
+func balancer(name string, addrs ...string) Service {
+	sv := Service{Namespace: "kube-system", Name: name, Type: "LoadBalancer",
+		Ports: []ServicePort{{Name: "web", Protocol: "TCP", Port: 80, NodePort: 30080}, {Name: "websecure", Protocol: "TCP", Port: 443, NodePort: 30443}}}
+	for _, a := range addrs {
+		sv.LoadBalancer = append(sv.LoadBalancer, ip(a))
+	}
+	return sv
+}
+
+func TestRoutes(t *testing.T) {
+	const (
+		wiki      = `"rules": [{"host": "wiki.local"}]`
+		atNodes   = `"loadBalancer": {"ingress": [{"ip": "192.168.1.11"}, {"ip": "192.168.1.12"}]}`
+		atOwnIP   = `"loadBalancer": {"ingress": [{"ip": "192.168.1.200"}]}`
+		wikiAtVIP = "wiki|_http._tcp [wiki] [192.168.1.100] 80"
+		toGateway = `"parentRefs": [{"name": "gw", "namespace": "kube-system"}]`
+	)
+	ingress := func(annotations, spec, status string) Route {
+		return convertIngress(decoded[apiIngress](t, object(annotations, spec, status)))
+	}
+	traefik := func(rule, more string) Route {
+		return convertIngressRoute(decoded[apiIngressRoute](t, object("", fmt.Sprintf(`"routes": [{"match": %q}]%s`, rule, more), "")))
+	}
+	httpRoute := func(spec, status string) Route {
+		return convertHTTPRoute(decoded[apiHTTPRoute](t, object("", spec, status)))
+	}
+	gateway := func(class, listeners string) []Gateway {
+		g, _ := convertGateway(decoded[apiGateway](t, `{"metadata": {"name": "gw", "namespace": "kube-system"}, "spec": {"gatewayClassName": "`+class+`",
+			"listeners": [`+listeners+`]}, "status": {"addresses": [{"value": "192.168.1.200"}]}}`))
+		return []Gateway{g}
+	}
+	routes := func(all ...Route) View { return View{Routes: all} }
+	behind := func(controller Service, all ...Route) View { return View{Services: []Service{controller}, Routes: all} }
+	nginx, pooled := balancer("ingress-nginx-controller"), balancer("traefik", "192.168.1.11")
+	nginx.Type, pooled.Pooled = "NodePort", true
+	nodes := []Node{{Name: "n1", Internal: []netip.Addr{atVIP.Addr}, Ready: true}}
+	place := atVIP
+	place.Members = []string{"n1", "n2"}
+
+	for name, c := range map[string]struct {
+		view      View
+		want, why string
+	}{
+		"an Ingress at the Nodes":   {routes(ingress("", wiki, atNodes)), wikiAtVIP, ""},
+		"at an address of its own":  {routes(ingress("", wiki, atOwnIP)), "wiki|_http._tcp [wiki] [192.168.1.200] 80", ""},
+		"without a controller":      {routes(ingress("", wiki, "")), wikiAtVIP, "no ingress controller"},
+		"before its status":         {behind(balancer("traefik", "192.168.1.200"), ingress("", wiki, "")), "wiki|_http._tcp [wiki] [192.168.1.200] 80", ""},
+		"another class's Service":   {behind(balancer("traefik", "192.168.1.201"), ingress("", wiki+`, "ingressClassName": "nginx"`, atOwnIP)), "wiki|_http._tcp [wiki] [192.168.1.200] 80", ""},
+		"MetalLB at the master's":   {behind(pooled, ingress("", wiki, atNodes)), "wiki|_http._tcp [wiki] [192.168.1.11] 80", ""},
+		"a controller's node port":  {View{Services: []Service{nginx}, Nodes: nodes, Routes: []Route{ingress("", wiki+`, "ingressClassName": "nginx"`, atNodes)}}, "wiki|_http._tcp [wiki] [192.168.1.100] 30080", ""},
+		"TLS for one of two hosts":  {routes(ingress("", `"tls": [{"hosts": ["a.local"]}], "rules": [{"host": "a.local"}, {"host": "b.local"}]`, atNodes)), "a|_https._tcp [a] [192.168.1.100] 443\nb|_http._tcp [b] [192.168.1.100] 80", ""},
+		"TLS by Traefik's word":     {routes(ingress(`"traefik.ingress.kubernetes.io/router.tls": "true"`, wiki, atNodes)), "wiki|_https._tcp [wiki] [192.168.1.100] 443", ""},
+		"a redirect beside TLS":     {routes(ingress("", wiki, atNodes), ingress("", wiki+`, "tls": [{}]`, atNodes)), "wiki|_https._tcp [wiki] [192.168.1.100] 443", ""},
+		"the shortest path":         {routes(ingress("", `"rules": [{"host": "wiki.local", "http": {"paths": [{"path": "/w/api"}, {"path": "/w(/|$)(.*)"}]}}]`, atNodes)), wikiAtVIP + " path=/w", ""},
+		"opted out":                 {routes(ingress(`"relevo.dev/publish": "False"`, wiki, atNodes)), "", ""},
+		"a name in DNS":             {routes(ingress("", `"rules": [{"host": "wiki.example.org"}]`, atNodes)), "", ""},
+		"the same, asked for":       {routes(ingress(`"relevo.dev/publish": "true"`, `"rules": [{"host": "wiki.lan"}]`, atNodes)), "wiki.lan barred", "does not end in .local"},
+		"several labels":            {routes(ingress("", `"rules": [{"host": "wiki.home.local"}]`, atNodes)), "wiki.home.local barred", "use wiki-home.local"},
+		"a wildcard":                {routes(ingress("", `"rules": [{"host": "*.local"}]`, atNodes)), "*.local barred", "is a pattern"},
+		"a member's name":           {routes(ingress("", `"rules": [{"host": "n2.local"}]`, atNodes)), "n2 barred", "a host of this cluster"},
+		"a title":                   {routes(ingress(`"relevo.dev/name": "Our wiki"`, `"rules": [{"host": "wiki.local"}, {"host": "w.local"}]`, atNodes)), "Our wiki (w)|_http._tcp [w] [192.168.1.100] 80\nOur wiki|_http._tcp [wiki] [192.168.1.100] 80", ""},
+		"external-dns":              {routes(ingress(`"external-dns.kubernetes.io/hostname": "wiki.local", "external-dns.kubernetes.io/target": "192.168.1.7"`, `"rules": [{}]`, atNodes)), "wiki|_http._tcp [wiki] [192.168.1.7] 80", ""},
+		"an IngressRoute":           {behind(balancer("traefik", "192.168.1.12", "192.168.1.11"), traefik("Host(`Wiki.local`) && PathPrefix(`/w`)", "")), wikiAtVIP + " path=/w", ""},
+		"its other spellings":       {routes(traefik("(host(\"a.local\", `b.local`) || Host(`c.org`)) && !Host(`d.local`) && Header(`X`, `e.local`)", `, "tls": {}`)), "a|_https._tcp [a] [192.168.1.100] 443\nb|_https._tcp [b] [192.168.1.100] 443", ""},
+		"its regular expression":    {routes(traefik("HostRegexp(`^.+\\.local$`)", "")), `^.+\.local$ barred`, "is a pattern"},
+		"an HTTPRoute":              {View{Routes: []Route{httpRoute(toGateway+`, "hostnames": ["wiki.local"]`, "")}, Gateways: gateway("x", `{"name": "a", "protocol": "HTTP", "port": 8080}`)}, "wiki|_http._tcp [wiki] [192.168.1.200] 8080", ""},
+		"its listener's name":       {View{Routes: []Route{httpRoute(toGateway, "")}, Gateways: gateway("x", `{"name": "a", "protocol": "HTTP", "port": 80}, {"name": "b", "protocol": "HTTPS", "port": 443, "hostname": "wiki.local"}`)}, "wiki|_https._tcp [wiki] [192.168.1.200] 443", ""},
+		"Traefik's port in its pod": {View{Services: []Service{balancer("traefik", "192.168.1.200")}, Routes: []Route{httpRoute(toGateway+`, "hostnames": ["wiki.local"]`, "")}, Gateways: gateway("traefik", `{"name": "web", "protocol": "HTTP", "port": 8000}`)}, "wiki|_http._tcp [wiki] [192.168.1.200] 80", ""},
+		"no Gateway":                {routes(httpRoute(toGateway+`, "hostnames": ["wiki.local"]`, "")), "wiki barred", "kube-system/gw does not exist"},
+		"a Gateway that refuses": {View{Routes: []Route{httpRoute(toGateway+`, "hostnames": ["wiki.local"]`, `"parents": [{"conditions": [{"type": "Accepted", "status": "False", "reason": "NotAllowedByListeners"}]}]`)},
+			Gateways: gateway("x", `{"name": "a", "protocol": "HTTP", "port": 80}`)}, "wiki barred", "NotAllowedByListeners"},
+	} {
+		offers, problems := Translate(c.view, annotated, place)
+		if got := showNames(offers); got != c.want || len(problems) > 0 || c.why != "" && !strings.Contains(offers[0].Why, c.why) {
+			t.Errorf("%s:\ngot  %s\nwant %s, because %q\n%+v %q", name, got, c.want, c.why, offers, problems)
+		}
+		if offers, _ := Translate(c.view, Settings{Mode: All, Namespaces: []string{"other"}}, place); len(offers) > 0 {
+			t.Errorf("%s: another namespace has %s", name, showNames(offers))
+		}
+	}
+}
+
+func TestHostNamesOfServices(t *testing.T) {
+	const mdns = `"external-mdns.blakecovarrubias.com/`
+	annotate := func(annotations string, addrs ...string) Service {
+		sv := edited(t, `"relevo.dev/publish": "true"`, annotations)
+		if len(addrs) > 0 {
+			sv.Type, sv.LoadBalancer = "LoadBalancer", balancer("", addrs...).LoadBalancer
+		}
+		return sv
+	}
+	rival := annotate(`"relevo.dev/host": "shop"`, "192.168.1.201")
+	rival.Name = "zoo"
+	for name, c := range map[string]struct {
+		view      View
+		want, why string
+	}{
+		"external-mdns at the virtual IP": {view(annotate(mdns + `hostnames": "photos, Notes"`)), "photos|_http._tcp [photos notes photos-default notes-default] [192.168.1.100] 30080", ""},
+		"at another address":              {view(annotate(mdns+`hostnames": "photos,notes"`, "192.168.1.200")), "photos|_http._tcp [photos notes photos-default notes-default] [192.168.1.200] 80", ""},
+		"without its namespace":           {view(annotate(mdns + `without-namespace": "True"`)), "web|_http._tcp [web web-default] [192.168.1.100] 30080", ""},
+		"the fork":                        {view(annotate(`"external-mdns.blake.github.io/hostname": "photos.local."`)), "photos|_http._tcp [photos] [192.168.1.100] 30080", ""},
+		"external-dns":                    {view(annotate(`"external-dns.kubernetes.io/hostname": "a.local, b.org, c.local, d.e.local"`)), "a|_http._tcp [a c] [192.168.1.100] 30080", "d.e.local has several labels"},
+		"ServiceLB":                       {view(annotate(`"relevo.dev/host": "shop"`, "192.168.1.11", "192.168.1.12")), "web|_http._tcp [shop] [192.168.1.100] 80", ""},
+		"two want one name":               {view(rival, annotate(`"relevo.dev/host": "shop"`)), "web|_http._tcp [shop] [192.168.1.100] 30080\nzoo|_http._tcp [] [192.168.1.201] 80", "belongs to default/web"},
+		"no endpoint":                     {View{Services: []Service{annotate(`"relevo.dev/host": "shop"`)}}, "web barred", "no ready endpoint"},
+	} {
+		offers, _ := Translate(c.view, annotated, atVIP)
+		if got := showNames(offers); got != c.want || !strings.Contains(offers[len(offers)-1].Why, c.why) {
+			t.Errorf("%s:\ngot  %s\nwant %s, because %q\n%+v", name, got, c.want, c.why, offers)
+		}
+	}
+}
+
+// TestRoutesForbidden: the token of an earlier release may read no routes. Its Services are announced all the same.
+func TestRoutesForbidden(t *testing.T) {
+	f, c := newFakeAPI(t)
+	f.forbidden = []string{"ingresses", "apiservices"}
+	f.put("services", "web", fakeService("web", 30080), false)
+	f.put("endpointslices", "web", fakeSlice("web"), false)
+	g := watchFake(t, c, "")
+	g.until("web:30080", func() bool { return strings.Contains(g.w.Trouble(), "relevo kubernetes rbac") })
+	if g.w.impatient.Load() {
+		t.Error("the Services have waited for the routes")
+	}
+}
+
+func FuzzRoutes(f *testing.F) {
+	f.Add("Host(`a.local`) && Path(`/x`)", "b.local", "/y")
+	f.Add("HostRegexp(`{a:.+}.local`)", "-.local.", "/(\x00")
+	f.Add(`Host("", "\x1b.local")`, ".local", "")
+	f.Fuzz(func(t *testing.T, rule, host, path string) {
+		var traefik apiIngressRoute
+		traefik.Spec.Routes = []struct{ Match string }{{rule}}
+		other := Route{Kind: "Ingress", Namespace: "default", Name: "r"}
+		other.addPage(host, path, false)
+		offers, _ := Translate(View{Routes: []Route{convertIngressRoute(&traefik), other}}, annotated, atVIP)
+		for _, o := range offers {
+			if o.Barred {
+				if o.Why == "" || o.Name == "" {
+					t.Errorf("%+v is left out without a name or a reason", o)
+				}
+				continue
+			}
+			s := avahi.Service{Name: o.Name, Type: o.Type, Port: o.Port, TXT: o.TXT, Host: o.Host, Addr: o.Addrs[0]}
+			if err := s.Check(); err != nil || !slices.Equal(o.Names, []string{o.Host}) {
+				t.Errorf("%+v: %v", o, err)
+			}
+		}
+	})
+}
