@@ -1,6 +1,7 @@
 package avahi
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -57,6 +58,7 @@ type Published struct {
 	State      State
 	// Reason says why it is not announced, or what differs from the declaration.
 	Reason string
+	Since  time.Time // when its key was first declared
 }
 
 // status is the state of an offer in the backend.
@@ -84,8 +86,9 @@ type Announcements struct {
 
 	mu            sync.Mutex
 	declared      map[string]Service // as the caller declared them
-	offers        map[string]offer   // the declared services that can be announced
-	refused       map[string]string  // why the rest cannot
+	declaredAt    map[string]time.Time
+	offers        map[string]offer  // the declared services that can be announced
+	refused       map[string]string // why the rest cannot
 	declaredHosts map[string]netip.Addr
 	claims        map[string]*hostClaim // by label in lower case
 	handedOver    map[string]bool       // keys that are withdrawn without a goodbye
@@ -128,7 +131,10 @@ func (a *Announcements) Publish(want map[string]Service) {
 		return
 	}
 	a.declared = make(map[string]Service, len(want))
+	earlier, now := a.declaredAt, time.Now()
+	a.declaredAt = make(map[string]time.Time, len(want))
 	for key, s := range want {
+		a.declaredAt[key] = cmp.Or(earlier[key], now)
 		s.TXT = slices.Clone(s.TXT)
 		s.Subtypes = slices.Clone(s.Subtypes)
 		a.declared[key] = s
@@ -184,6 +190,7 @@ func (a *Announcements) Published() []Published {
 			ActualName: current.name,
 			State:      current.state,
 			Reason:     current.reason,
+			Since:      a.declaredAt[key],
 		})
 	}
 	return list

@@ -2,6 +2,7 @@ package status
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 	"time"
 
@@ -38,7 +39,8 @@ func (r *Reporter) ownProblems() []api.Problem {
 		f.awaited = *nodes
 	}
 	for _, p := range r.cluster.Announcements.Published() {
-		if p.State != avahi.Announced && time.Since(r.cluster.Started) > time.Minute && r.cluster.Config.MDNS.Backend != "off" {
+		isNew := p.State == avahi.Waiting && time.Since(p.Since) < time.Minute // its name is being checked
+		if p.State != avahi.Announced && !isNew && time.Since(r.cluster.Started) > time.Minute && r.cluster.Config.MDNS.Backend != "off" {
 			f.unannounced = append(f.unannounced, p)
 		}
 	}
@@ -89,9 +91,20 @@ func (f faults) problems() []api.Problem {
 			f.http.Error(),
 			"correct `http.listen` "+api.InConfig+", then `sudo systemctl restart relevo`")
 	}
+	alike := map[string]int{}
 	for _, p := range f.unannounced {
+		alike[p.Reason]++
+	}
+	for _, p := range f.unannounced { // One cause, such as a limit, may concern hundreds.
+		what := "the service " + p.Name + " is not announced"
+		if n := alike[p.Reason]; n == 0 {
+			continue
+		} else if n > 1 {
+			what = fmt.Sprintf("the service %s and %d more are not announced", p.Name, n-1)
+		}
+		delete(alike, p.Reason)
 		out.warn(api.CodeUnannounced, about{Name: p.Name},
-			"the service "+p.Name+" is not announced",
+			what,
 			cmp.Or(p.Reason, "nothing has announced it yet"),
 			"`relevo services` shows all of them; `systemctl status avahi-daemon` whether it can announce")
 	}
