@@ -230,7 +230,7 @@ func (t *translation) locateSite(o *Offer, s site) {
 	if o.Addrs = t.order(s.wishes.targets); len(o.Addrs) > 0 {
 		return
 	}
-	if sv := t.controllerOf(s.route); sv != nil {
+	for _, sv := range t.controllersOf(s.route) {
 		// A listener of Traefik has the port of its pod, such as 8000.
 		for _, number := range []int{o.Port, usual} {
 			i := slices.IndexFunc(sv.Ports, func(p ServicePort) bool { return p.Port == number && p.Protocol == "TCP" })
@@ -261,18 +261,17 @@ func (sv *Service) isController() bool {
 	return isNamed && isExposed && slices.ContainsFunc(sv.Ports, func(p ServicePort) bool { return p.Port == 80 || p.Port == 443 })
 }
 
-// controllerOf returns the Service of a route's controller, or nil if that is not known. The addresses that a route
+// controllersOf returns the Services of a route's controller, as far as they are known. The addresses that a route
 // reports tell neither the port nor whether the virtual IP answers, too; and an IngressRoute reports none.
-func (t *translation) controllerOf(r *Route) *Service {
+func (t *translation) controllersOf(r *Route) []*Service {
+	var byAddress, byName []*Service
 	for _, sv := range t.controllers {
-		if slices.ContainsFunc(slices.Concat(sv.LoadBalancer, sv.ExternalIPs), func(a netip.Addr) bool { return slices.Contains(r.Addrs, a) }) {
-			return sv
+		switch {
+		case slices.ContainsFunc(slices.Concat(sv.LoadBalancer, sv.ExternalIPs), func(a netip.Addr) bool { return slices.Contains(r.Addrs, a) }):
+			byAddress = append(byAddress, sv)
+		case strings.Contains(sv.Name, r.Class) && (len(r.Addrs) == 0 || sv.Type == "NodePort" && t.isNode(r.Addrs[0])):
+			byName = append(byName, sv)
 		}
 	}
-	for _, sv := range t.controllers {
-		if strings.Contains(sv.Name, r.Class) && (len(r.Addrs) == 0 || sv.Type == "NodePort" && t.isNode(r.Addrs[0])) {
-			return sv
-		}
-	}
-	return nil
+	return append(byAddress, byName...)
 }
