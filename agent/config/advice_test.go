@@ -14,7 +14,7 @@ func TestAdviceAllowsForDropIns(t *testing.T) {
 	advice := regexp.MustCompile(`(?m)^[^/\n]*"[^"\n]* (in|into|of|to|its|del|su|seu|a) (/etc/relevo/)?relevo\.yaml.*`)
 	visit := func(path string, _ fs.DirEntry, err error) error {
 		hasTexts := strings.HasSuffix(path, ".json") || (strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go"))
-		if err != nil || !hasTexts || path == "../../agent/config/parse.go" || path == "../../agent/addons/volumes/apps/order.go" {
+		if err != nil || !hasTexts || path == "../../agent/config/parse.go" {
 			return err
 		}
 		text, err := os.ReadFile(path)

@@ -17,7 +17,7 @@ tests:
           - exp_labels: {severity: critical, job: relevo}
             exp_annotations:
               summary: "No agent gives figures"
-              description: "No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (http.listen in relevo.yaml)."
+              description: "No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (the setting http.listen)."
   - interval: 1m
     input_series: # two clusters: one is silent for more than a day
       - {series: 'up{job="relevo",instance="n1"}', values: '1 1 0x3000'}

@@ -49,7 +49,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No agent gives figures
-          description: No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (http.listen in relevo.yaml).
+          description: No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (the setting http.listen).
 
       - alert: RelevoAgentSilent
         # A host that the cluster has lost is a problem of its own.

@@ -86,7 +86,7 @@ tests:
           - exp_labels: {severity: critical, job: relevo}
             exp_annotations:
               summary: "No agent gives figures"
-              description: "No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (http.listen in relevo.yaml)."
+              description: "No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (the setting http.listen)."
   - interval: 1m
     input_series: # Prometheus has never reached an agent
       - {series: 'up{job="relevo",instance="n1"}', values: '0x10'}
@@ -99,7 +99,7 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: "No agent gives figures"
-              description: "No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (http.listen in relevo.yaml)."
+              description: "No other alert about this cluster can fire. All hosts are off, or Prometheus does not reach port 7948 (the setting http.listen)."
   - interval: 1m
     input_series:
       - {series: 'up{job="relevo",instance="n1"}', values: '1 0x20'}

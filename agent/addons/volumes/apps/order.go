@@ -80,7 +80,7 @@ func (d *draft) checkState() {
 	verb := d.Request.Verb
 	switch {
 	case d.VIP == "":
-		d.Refuse("applications are opened at the virtual IP, and this cluster has none: set candidate.vip in relevo.yaml")
+		d.Refuse("applications are opened at the virtual IP, and this cluster has none: set candidate.vip %s", api.InConfig)
 	case verb == api.VerbAppInstall && !d.IsNew() && !record.Removed:
 		d.Refuse("%s is installed: `sudo relevo app update %s` changes it", name, name)
 	case (verb != api.VerbAppInstall && d.IsNew()) || (record.Removed && !slices.Contains(allowedWhenRemoved, verb)):
