@@ -38,9 +38,8 @@ func TestMovedAddress(t *testing.T) {
 
 	c.run("power cut behind proxy ARP", func(t *testing.T) {
 		waitForSyslog := startSyslog(t, n1)
-		c.answerInPlaceOf(t, n2)
-		cut := c.powerOff(n2)
-		if out, err := c.nodes[3].Run(stepContext(t), "arping", "-c", "1", "-w", "5", "-I", "eth0", n2.IP.String()); err != nil {
+		cut := c.powerOffBehindProxy(t, n2)
+		if out, err := c.nodes[2].Run(stepContext(t), "arping", "-c", "1", "-w", "5", "-I", "eth0", n2.IP.String()); err != nil {
 			t.Fatalf("the bridge does not answer for the dead master: %s %v", out, err)
 		}
 		c.waitEchoOf(n1)
@@ -72,19 +71,28 @@ func (c *cluster) makeRouterStubborn(t *testing.T) {
 	}
 }
 
-// answerInPlaceOf makes the bridge answer ARP for the addresses that it knows at a host, even after the host's death.
-func (c *cluster) answerInPlaceOf(t *testing.T, n *node) {
+// powerOffBehindProxy cuts a host's power. The bridge goes on answering ARP for the addresses that it knows at that host.
+// The host's own port disappears, so another one stands for the access point.
+func (c *cluster) powerOffBehindProxy(t *testing.T, n *node) (cut time.Time) {
 	card, err := net.ParseMAC(strings.TrimSpace(n.must(t, "ip -br link show eth0 | awk '{print $3}'")))
 	ok(t, err)
+	port := &netlink.Veth{LinkAttrs: netlink.NewLinkAttrs(), PeerName: "air"}
+	port.Name = "ap"
 	ok(t, c.lab.Do(func() error {
-		port, err := netlink.LinkByName(n.Name)
+		bridge, err := netlink.LinkByName("br0")
 		if err != nil {
 			return err
 		}
-		station := netlink.Neigh{LinkIndex: port.Attrs().Index, Family: unix.AF_BRIDGE, Flags: netlink.NTF_MASTER, State: netlink.NUD_NOARP, HardwareAddr: card}
-		own := netlink.Neigh{LinkIndex: port.Attrs().MasterIndex, State: netlink.NUD_PERMANENT, IP: n.IP.AsSlice(), HardwareAddr: card}
-		return errors.Join(netlink.LinkSetBrProxyArpWiFi(port, true), netlink.NeighSet(&station), netlink.NeighSet(&own))
+		port.MasterIndex = bridge.Attrs().Index
+		own := netlink.Neigh{LinkIndex: port.MasterIndex, State: netlink.NUD_PERMANENT, IP: n.IP.AsSlice(), HardwareAddr: card}
+		return errors.Join(netlink.LinkAdd(port), netlink.LinkSetBrProxyArpWiFi(port, true), netlink.NeighSet(&own))
 	}))
+	ok(t, n.LinkDown(stepContext(t)))
+	cut = time.Now()
+	station := netlink.Neigh{LinkIndex: port.Index, Family: unix.AF_BRIDGE, Flags: netlink.NTF_MASTER, State: netlink.NUD_NOARP, HardwareAddr: card}
+	ok(t, c.lab.Do(func() error { return netlink.NeighSet(&station) }))
+	ok(t, n.PowerCut(stepContext(t)))
+	return cut
 }
 
 // startSyslog gives a host a port that is forwarded like a NodePort, and a client that sends to it at the virtual IP
