@@ -94,9 +94,10 @@ func (l *lanLab) installWithHTTPS(t *testing.T, master *node) {
 	l.openHTTPS(t)
 	master.putNotes(t, "notes")
 	master.must(t, "echo 'https: true' >>/etc/relevo/apps/notes/app.yaml")
-	guest := l.trustingUser(t, master, "guest", master.installs(t, "notes --on n1 --copy-on n2")[0])
-	guest.waitPage(t, "https://notes.local/", http.StatusOK, "Hello")
-	guest.waitPage(t, "http://notes.local/", http.StatusNotFound, "404 page not found")
+	guest := l.trustingUser(t, master, "guest", master.installs(t, "notes --host diary --on n1 --copy-on n2")[0])
+	guest.waitPage(t, "https://diary.local/", http.StatusOK, "Hello")
+	guest.waitPage(t, "http://diary.local/", http.StatusNotFound, "404 page not found")
+	l.laptop(t).waitResolves(t, "diary", hosts.VIP)
 	l.waitClosed(t, 30090)
 	master.changesNothing(t, "app update notes --https")
 }
@@ -114,6 +115,7 @@ func TestAppHTTPS(t *testing.T) {
 		t.Helper()
 		owner.waitPage(t, "https://"+host+repository, http.StatusOK, `"clone_url":"https://`+host+`/admin/thesis.git"`)
 		owner.waitPage(t, "http://"+host+repository, http.StatusNotFound, "404 page not found")
+		l.laptop(t).waitResolves(t, strings.TrimSuffix(host, ".local"), hosts.VIP)
 		l.waitClosed(t, 30081)
 		ok(t, hosts.Until(within(t, time.Minute), "SSH to answer", func(ctx context.Context) error { return l.connect(ctx, 30022) }))
 	}
@@ -131,7 +133,6 @@ func TestAppHTTPS(t *testing.T) {
 		n3.types(t, "app update gitea --https -y", 0, "http://gitea.local:30081 stops working", "Open https://gitea.local", "relevo app ca")
 		isServed(t, "gitea.local")
 		n3.waitPrints(t, rootURL, "= https://gitea.local/")
-		n3.waitPrints(t, "avahi-resolve -4n gitea.local", hosts.VIP)
 		n3.changesNothing(t, "app update gitea --https")
 		n3.changesNothing(t, "app update gitea")
 		n3.changesNothing(t, "app install gitea")
@@ -142,7 +143,6 @@ func TestAppHTTPS(t *testing.T) {
 		l.powerOff(n1)
 		l.waitSuccessor(n1)
 		isServed(t, "gitea.local")
-		n3.waitPrints(t, "avahi-resolve -4n gitea.local", hosts.VIP)
 		l.reboots(t, n1)
 	})
 	l.part("the new master follows a change of the CA", func(t *testing.T, _ *node) {
