@@ -37,6 +37,7 @@ func (l *lanLab) reportNodeAddresses(service string) {
 func (l *lanLab) laptop(t *testing.T) *node {
 	n4 := &node{l.lab.Host("n4")}
 	n4.must(t, "systemctl reset-failed avahi-daemon; systemctl restart avahi-daemon")
+	n4.waitPrints(t, "busctl call org.freedesktop.Avahi / org.freedesktop.Avahi.Server GetState", "i 2") // Only now its name is its own.
 	return n4
 }
 
