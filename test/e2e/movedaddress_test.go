@@ -48,8 +48,8 @@ func TestMovedAddress(t *testing.T) {
 		c.waitMasterSeenBy(2*time.Minute, n1, 3)
 		journal, err := n1.Journal(stepContext(t), "relevo.service")
 		ok(t, err)
-		if !strings.Contains(journal, "last_master=false") {
-			t.Error("n1 has not borrowed the address")
+		if times := strings.Count(journal, "last_master=false"); times != 1 {
+			t.Errorf("n1 has borrowed the address %d times", times)
 		}
 		for _, delay := range []string{"another host still has", "another device also answers"} {
 			if strings.Contains(journal, delay) {

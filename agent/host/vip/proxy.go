@@ -31,6 +31,9 @@ const (
 	decoyDelay = 20 * time.Millisecond
 	// connectLimit is longer than a probe. A late answer counts for a later probe, as it does with ARP.
 	connectLimit = time.Second
+	// proofValidity is how long an answered decoy proves the proxy. One that learns of the move between a probe and its
+	// decoy answers only the probe, which would make a borrower give the address up.
+	proofValidity = 10 * time.Second
 )
 
 // Candidates tells an [Address] about the other hosts that may have it.
@@ -41,10 +44,15 @@ type Candidates interface {
 	Answers(ctx context.Context, ip netip.Addr, limit time.Duration) bool
 }
 
-// signOfLife records that the host with a hardware address has answered a connection.
-type signOfLife struct {
+// observation records when something was seen of the host with a hardware address.
+type observation struct {
 	card net.HardwareAddr
 	at   time.Time
+}
+
+// isOf reports whether o, which may be nil, concerns card and was made at since or later.
+func (o *observation) isOf(card net.HardwareAddr, since time.Time) bool {
+	return o != nil && bytes.Equal(o.card, card) && !o.at.Before(since)
 }
 
 // checkAnswer returns the owner of the address, after an ARP reply has named card. That is card, unless the reply was a
@@ -58,36 +66,42 @@ func (a *Address) checkAnswer(ctx context.Context, socket *arpSocket, card net.H
 	}
 	// A connection to the virtual IP shows more, since a live host may have given the address up. But it does not
 	// leave a host that has the address itself.
-	if held, err := a.Held(); err == nil && !held {
+	held, err := a.Held()
+	a.mu.Lock()
+	if err == nil && !held && !a.placed {
 		target = a.IP()
 	}
+	a.mu.Unlock()
 	answered := make(chan struct{})
 	go func() {
-		if a.cfg.Candidates.Answers(ctx, target, connectLimit) {
-			a.lastSignOfLife.Store(&signOfLife{card, time.Now()})
+		if !a.cfg.Candidates.Answers(ctx, target, connectLimit) {
+			return
+		}
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		// If this host has taken the address meanwhile, the answer may be its own.
+		if target != a.IP() || !a.placed {
+			a.lastSignOfLife.Store(&observation{card, time.Now()})
 			close(answered)
 		}
 	}()
-	lives := func() bool {
-		sign := a.lastSignOfLife.Load()
-		return sign != nil && bytes.Equal(sign.card, card) && !sign.at.Before(began)
-	}
+	lives := func() bool { return a.lastSignOfLife.Load().isOf(card, began) }
 	if wait.ForOr(ctx, decoyDelay, answered); lives() {
 		return card, nil
 	}
 	if err := socket.send(requestFrame(socket.hw, decoySender, a.IP())); err != nil {
 		return nil, fmt.Errorf("ask whether %v itself has the virtual IP %v: %w", card, a.IP(), err)
 	}
-	proxied := false
 	owner, err := socket.listen(ctx, max(time.Until(deadline), probeWait-decoyDelay), func(f frame) bool {
 		switch {
 		case !bytes.Equal(f.senderHW, card):
 			return showsOwner(f)
 		case f.op == opReply && f.targetIP == decoySender:
-			proxied = true
+			a.lastDecoyAnswer.Store(&observation{card, time.Now()})
 		}
 		return f.op == opRequest && bytes.Equal(f.src, card)
 	})
+	proxied := a.lastDecoyAnswer.Load().isOf(card, began.Add(-proofValidity))
 	if owner != nil || err != nil || (proxied && !lives()) {
 		return owner, err
 	}

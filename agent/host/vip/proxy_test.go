@@ -122,6 +122,36 @@ func TestProxyARP(t *testing.T) {
 	}
 }
 
+// hookedCandidates calls a function between the answer to a probe and the decoy.
+type hookedCandidates struct {
+	Candidates
+	hook func()
+}
+
+func (c hookedCandidates) Addresses() []netip.Addr {
+	c.hook()
+	return c.Candidates.Addresses()
+}
+
+// TestProxyLearnsOfMove: the proxy's last answer does not drive the borrower away.
+func TestProxyLearnsOfMove(t *testing.T) {
+	l := newProxyLab(t)
+	l.addProxy()
+	l.kill()
+	l.borrow()
+	listen := func() {
+		l.standby.run(func() {
+			if heard, err := l.address.Listen(t.Context(), 500*time.Millisecond, true); heard.Owner != nil || heard.proxied == nil {
+				t.Errorf("heard %+v, %v", heard, err)
+			}
+		})
+	}
+	listen()
+	learn := func() { l.router.learn(labVIP, l.standby.card(), netlink.NUD_PERMANENT) }
+	l.address.cfg.Candidates = hookedCandidates{l.address.cfg.Candidates, learn}
+	listen()
+}
+
 // TestRetainerBehindProxy: a master that takes no connection is found by its own probes.
 func TestRetainerBehindProxy(t *testing.T) {
 	l := newProxyLab(t)

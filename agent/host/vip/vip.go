@@ -77,9 +77,10 @@ type Address struct {
 	rival       atomic.Pointer[net.HardwareAddr] // another device that answers for it; nil = none is known
 	troubles    atomic.Pointer[[]Trouble]        // the result of the last updateTroubles
 
-	cameOrLeft     chan struct{}              // wakes runFlowCleanup
-	correctionDue  chan struct{}              // wakes runCorrections
-	lastSignOfLife atomic.Pointer[signOfLife] // see checkAnswer
+	cameOrLeft      chan struct{}               // wakes runFlowCleanup
+	correctionDue   chan struct{}               // wakes runCorrections
+	lastSignOfLife  atomic.Pointer[observation] // a candidate has answered a connection; see checkAnswer
+	lastDecoyAnswer atomic.Pointer[observation] // a proxy has answered in a candidate's name
 
 	mu            sync.Mutex
 	claimed       bool      // Claim has succeeded, and Release was not called since
