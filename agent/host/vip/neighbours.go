@@ -25,15 +25,21 @@ const (
 	// from the kernel's table.
 	sweepBits = 22
 	maxKnown  = 1024
-	// correctionBatch requests are sent in each probeWait, because Wi-Fi sends broadcasts at its lowest rate.
-	correctionBatch = 16
-	// secondSweep is the round that asks all silent addresses once more, for lost frames. Besides that and the first, a
-	// round asks only the silent routers.
-	secondSweep = 3
+	// Two rounds ask all silent addresses, the second one for lost frames. The others ask only the silent routers,
+	// which thus get three tries before a sweep takes its time.
+	firstSweep  = 2
+	secondSweep = 4
 )
 
-// correctionPauses are the pauses between the rounds of a correction.
-var correctionPauses = wait.Backoff{First: time.Second, Longest: 30 * time.Second}
+// correctionPace sets the speed of a correction.
+type correctionPace struct {
+	batch  int           // requests in each probeWait
+	rest   time.Duration // after each batch
+	pauses wait.Backoff  // between the rounds
+}
+
+// gentlePace sends 8 requests a second. A switch that inspects ARP shuts a port down at 15, by Cisco's default.
+var gentlePace = correctionPace{batch: 1, rest: 25 * time.Millisecond, pauses: wait.Backoff{First: time.Second, Longest: 30 * time.Second}}
 
 var errNotHolder = errors.New("this host does not hold the virtual IP")
 
@@ -45,6 +51,7 @@ type neighbour struct {
 
 // correction is the progress in correcting the neighbours after one move.
 type correction struct {
+	batch    int
 	round    int
 	link     netlink.Link
 	queue    []neighbour         // the rest of this round
@@ -57,7 +64,7 @@ func (a *Address) CorrectNeighbours() { wait.Wake(a.correctionDue) }
 
 // runCorrections carries out a correction after each call of CorrectNeighbours, until ctx ends. A correction ends after
 // its second sweep if all routers have answered, and as soon as this host no longer holds the address.
-func (a *Address) runCorrections(ctx context.Context, pauses wait.Backoff) {
+func (a *Address) runCorrections(ctx context.Context, pace correctionPace) {
 	var c correction
 	var next <-chan time.Time
 	for {
@@ -65,7 +72,7 @@ func (a *Address) runCorrections(ctx context.Context, pauses wait.Backoff) {
 		case <-ctx.Done():
 			return
 		case <-a.correctionDue:
-			c = correction{answered: map[netip.Addr]bool{}}
+			c = correction{batch: pace.batch, answered: map[netip.Addr]bool{}}
 		case <-next:
 		}
 		next = nil
@@ -79,10 +86,10 @@ func (a *Address) runCorrections(ctx context.Context, pauses wait.Backoff) {
 				a.cfg.Log.Warn("neighbours that ignore announcements were not told where the virtual IP is", "ip", a.IP().String(), "err", err)
 			}
 		}
-		var pause time.Duration
+		pause := pace.rest
 		if len(c.queue) == 0 {
 			c.round++
-			pause = pauses.After(c.round)
+			pause = pace.pauses.After(c.round)
 		}
 		next = time.After(pause)
 	}
@@ -101,7 +108,7 @@ func (a *Address) continueCorrection(ctx context.Context, c *correction) (finish
 		return false, err
 	}
 	defer socket.close()
-	batch := c.queue[:min(len(c.queue), correctionBatch)]
+	batch := c.queue[:min(len(c.queue), c.batch)]
 	if err := a.askAsHolder(socket, batch); err != nil {
 		return false, err
 	}
@@ -127,7 +134,7 @@ func (a *Address) beginRound(c *correction) error {
 		return errNotHolder // keepInPlace begins another correction when the address is reachable again
 	}
 	targets := defaultRouters(c.link)
-	if c.round == 0 || c.round == secondSweep {
+	if c.round == firstSweep || c.round == secondSweep {
 		targets = slices.Concat(targets, knownNeighbours(c.link), snap.addressesAround(a.IP(), c.link))
 	}
 	skip := map[netip.Addr]bool{}

@@ -48,7 +48,7 @@ func (h *labHost) answerInPlaceOf(station *labHost, ip netip.Addr) {
 
 func (h *labHost) startCorrections(a *Address) {
 	h.start(func(ctx context.Context) {
-		a.runCorrections(ctx, wait.Backoff{First: time.Millisecond, Longest: 50 * time.Millisecond})
+		a.runCorrections(ctx, correctionPace{batch: 16, pauses: wait.Backoff{First: time.Millisecond, Longest: 50 * time.Millisecond}})
 	})
 }
 
@@ -88,7 +88,7 @@ func TestRouterAway(t *testing.T) {
 	router.beStubborn()
 	router.set("conf", "arp_ignore", "8") // it answers nothing
 	a := holder.address(nil)
-	c := correction{round: secondSweep + 1, answered: map[netip.Addr]bool{}}
+	c := correction{batch: 1, round: secondSweep + 1, answered: map[netip.Addr]bool{}}
 	finishes := func() (finished bool) {
 		holder.do(func() (err error) {
 			finished, err = a.continueCorrection(ctx, &c)
@@ -117,7 +117,7 @@ func TestOnlyHolderCorrects(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			_, hosts := bridgedLab(t, "10.77.0.1")
 			a := hosts[0].address(nil)
-			c := correction{answered: map[netip.Addr]bool{}}
+			c := correction{batch: 1, round: firstSweep, answered: map[netip.Addr]bool{}}
 			hosts[0].do(func() error {
 				if err := a.Claim(ctx, 1); err != nil {
 					return err

@@ -125,7 +125,7 @@ func (a *Address) Run(ctx context.Context) error {
 	defer wg.Wait()
 	wg.Go(func() { watch(ctx, keepPace, a.cfg.Log, a.keepInPlace) })
 	wg.Go(func() { a.runReminders(ctx, reminderDelays) })
-	wg.Go(func() { a.runCorrections(ctx, correctionPauses) })
+	wg.Go(func() { a.runCorrections(ctx, gentlePace) })
 	wg.Go(func() { a.runFlowCleanup(ctx) })
 	return a.sockets.run(ctx, func(ctx context.Context) {
 		if !a.unannounced.Load() {
