@@ -175,6 +175,8 @@ func mayPublish(e catalog.Entry, p config.Publish) bool {
 	switch {
 	case e.Health != catalog.OK && e.Health != catalog.Unchecked, e.Origin != catalog.File && e.Origin != catalog.Kubernetes:
 		return false
+	case e.ByName: // The ring links to addresses, where an ingress controller shows nothing.
+		return false
 	case p == config.PublishAll:
 		return true
 	}

@@ -136,9 +136,12 @@ func (d *draft) describeAddress() {
 		url, _ := before.URLs(d.VIP)
 		d.Warn(url + " stops working: change it in bookmarks and clients")
 	}
+	if next.HasIngress() && next.Domains {
+		d.Warn("other domains cannot open it, since it answers by no name but " + next.Host + ".local; with --plain they can, and " + plainRisk)
+	}
 	switch {
 	case next.HasIngress() && !before.HasIngress():
-		d.Warn("it answers only by its name, so clients need mDNS")
+		d.Warn("it answers only by its name, so clients need mDNS, and Cloudy's ring does not show it")
 	case next.Scheme == folder.WebPort && d.source.HTTPS:
 		d.Warn(fmt.Sprintf("at its plain port %s; with an ingress controller, `sudo relevo app update %s --https` ends that",
 			plainRisk, d.Record.Name))
