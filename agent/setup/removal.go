@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -246,6 +247,7 @@ func (r *removal) keep(ctx context.Context, f uninstall.Facts) error {
 	if err := r.keepAddress(); err != nil {
 		return uninstall.Failed(uninstall.Keep, err.Error())
 	}
+	r.warnOfNames(ctx)
 	if s := f.Status; s != nil && s.Quorum.HaveQuorum && !f.Paused {
 		if err := r.pause(ctx, s); err != nil {
 			r.say("the control plane may be restarted, since the cluster could not be paused: %v", err)
@@ -264,6 +266,24 @@ func (r *removal) keep(ctx context.Context, f uninstall.Facts) error {
 		r.say("warning: %v", err)
 	}
 	return nil
+}
+
+// warnOfNames tells how to keep the host names of Kubernetes' services, which only relevo announces.
+func (r *removal) warnOfNames(ctx context.Context) {
+	list, _ := r.agent.Services(ctx) // without the agent they are not known
+	var lines []string
+	for _, s := range list.Services {
+		if s.Origin == "kubernetes" && len(s.URLs) > 0 && len(s.Addresses) > 0 {
+			lines = append(lines, s.Addresses[0]+" "+s.Host+".local")
+		}
+	}
+	if len(lines) == 0 {
+		return
+	}
+	r.say("warning: without relevo these names no longer resolve, and nobody renews the certificates of applications. To keep the names, add these lines to /etc/avahi/hosts here, or to your clients' hosts files:")
+	for _, line := range slices.Compact(slices.Sorted(slices.Values(lines))) {
+		r.say("  %s", line)
+	}
 }
 
 // pause returns when the lease of this host, if it has one, does not end any more.
