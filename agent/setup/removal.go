@@ -280,7 +280,7 @@ func (r *removal) warnOfNames(ctx context.Context) {
 	if len(lines) == 0 {
 		return
 	}
-	r.say("warning: without relevo these names no longer resolve, and nobody renews the certificates of applications. To keep the names, add these lines to /etc/avahi/hosts here, or to your clients' hosts files:")
+	r.say("warning: without relevo these names no longer resolve, and nobody renews the certificates of applications. To keep the names, add these lines to your clients' hosts files:")
 	for _, line := range slices.Compact(slices.Sorted(slices.Values(lines))) {
 		r.say("  %s", line)
 	}
