@@ -51,6 +51,12 @@ contents:
     dst: /usr/lib/systemd/system/multi-user.target.wants/relevo-worker.service
     type: symlink
     file_info: {mode: 0777, mtime: "${MTIME}"}
+  - src: systemd/relevo-log.path
+    dst: /usr/lib/systemd/system/relevo-log.path
+    file_info: {mode: 0644, mtime: "${MTIME}"}
+  - src: systemd/relevo-log.service
+    dst: /usr/lib/systemd/system/relevo-log.service
+    file_info: {mode: 0644, mtime: "${MTIME}"}
   - src: systemd/relevo-packet.socket
     dst: /usr/lib/systemd/system/relevo-packet.socket
     file_info: {mode: 0644, mtime: "${MTIME}"}

@@ -67,6 +67,20 @@ func bugreportTests(t *testing.T, c *cluster) {
 		wantInBugreport(t, n, map[string]string{"README.txt": "journal.txt: incomplete: journald does not answer", "journal.txt": "agent starts"})
 	})
 
+	t.Run("after a power cut, with the journal in memory", func(t *testing.T) {
+		const setting = "/etc/systemd/journald.conf.d/volatile.conf"
+		n.must(t, `printf '[Journal]\nStorage=volatile\n' >`+setting+"; systemctl restart systemd-journald; rm -f /var/lib/relevo/agent.log*")
+		n.must(t, "systemctl restart relevo")
+		n.waitPrints(t, "cat /var/lib/relevo/agent.log", "agent starts")
+		last := n.must(t, "tail -n 1 /var/lib/relevo/agent.log | cut -d ' ' -f 1,2")
+		ok(t, c.lab.PowerCut(stepContext(t), n.Host))
+		ok(t, c.lab.Boot(stepContext(t), n.Host))
+		defer n.must(t, "rm "+setting+"; systemctl restart systemd-journald; journalctl --flush")
+		makeBugreport(t, n, secrets)
+		wantInBugreport(t, n, map[string]string{"last-lines.txt": last})
+		c.waitHealed()
+	})
+
 	t.Run("on a full and on a read-only disk", func(t *testing.T) {
 		n.must(t, "mkdir -p /mnt/full; mount -t tmpfs -o size=4k full /mnt/full; head -c 4096 /dev/zero >/mnt/full/filler")
 		defer n.must(t, "umount /mnt/full")

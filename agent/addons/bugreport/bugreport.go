@@ -85,6 +85,7 @@ func Collect(ctx context.Context, from Sources) []File {
 		{"doctor.json", c.doctor},
 		{"stacks.txt", c.stacks},
 		{"journal.txt", c.relevoJournal},
+		{"last-lines.txt", c.keptLog},
 		{"kernel.txt", c.kernelJournal},
 	})
 	return append([]File{c.readme(files)}, files...)

@@ -12,6 +12,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/agent/util/lastlines"
 )
 
 // Secrets with the form of real ones.
@@ -163,14 +164,18 @@ func TestReportHasNoSecret(t *testing.T) {
 		Workloads: &api.WorkloadSummary{Affected: []api.WorkloadStatus{{Why: p.word()}}},
 	}
 	change := api.Change{Holder: "pi2"}
+	var kept string
 	for _, message := range append(p.plantMessages(), p.plantStored(h)) {
 		entries = append(entries, logged("relevo", fmt.Sprintf("msg=failed err=%q term=3", message)))
 		entries = append(entries, logged("relevo", "relevo: "+message), logged("relevo-step", "start: failed "+message))
+		kept += fmt.Sprintf("time=2027-01-06T05:00:00.000Z level=WARN msg=failed err=%q term=3\n", message)
 		status.Problems = append(status.Problems, api.Problem{Why: message})
 		change.Notes = append(change.Notes, message)
 		h.findings = append(h.findings, api.Finding{Check: "control plane", What: message})
 	}
 	h.installJournal(entries...)
+	h.write(lastlines.KeptOlder, kept)
+	h.write(lastlines.Kept, p.word()+"\x00\x00time=2027-01-06T05:01:00.000Z level=INFO msg=\"agent starts\"\n")
 
 	report := p.check(h, map[string]any{
 		"status":  status,
@@ -184,6 +189,7 @@ func TestReportHasNoSecret(t *testing.T) {
 	wantIn(t, report, "host.txt", "cgroup_enable=memory", "c03112", "/dev/mmcblk0p2 / ext4 ro")
 	wantIn(t, report, "status.json", "db is down", "apply the Secret")
 	wantIn(t, report, "history.json", "pi2", "/usr/bin/curl: exit status 1: [removed]", "10.0.0.5 repeats")
+	wantIn(t, report, "last-lines.txt", "term=3\ntime=2027-01-06T05:01:00.000Z level=INFO msg=\"agent starts\"\n")
 	wantIn(t, report, "doctor.json", "k3s.service would not start")
 	wantIn(t, report, "stacks.txt", "goroutine 1 [running]:\nmain.sign(...)\n\trelevo/main.go:17\n")
 	wantIn(t, report, "journal.txt", "term=3", "application=db", "peer.sign(...)", "http://10.0.0.9:8123/[removed]", "i/o timeout")

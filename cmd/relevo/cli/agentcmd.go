@@ -16,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/util/lastlines"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -57,6 +58,9 @@ func (a *App) runAgent(ctx context.Context, path string) error {
 	var level slog.LevelVar
 	level.Set(cfg.Log.Level)
 	log := NewLogger(a.Stderr, &level, a.UnderJournal())
+	if fallback.dir != "" {
+		log = slog.New(slog.NewMultiHandler(lastlines.Handler(lastlines.Pending), log.Handler()))
+	}
 	if fellBack {
 		log.Error("the agent cannot start with its configuration file and uses the last one that worked, to keep its role; "+
 			"the message before this one gives the reason: correct the file and restart the agent", "file", path)
