@@ -26,3 +26,23 @@ func readMemoryCgroup(f *fileReader) Truth {
 	}
 	return Maybe
 }
+
+// countLimitHits returns how often a control group was out of memory at its own limit. The count of each group at the
+// top includes those below it, also removed ones. Version 1 has no such count.
+func (f *fileReader) countLimitHits() Value {
+	const root = "/sys/fs/cgroup/"
+	if !f.exists(root + "cgroup.controllers") {
+		return Value{}
+	}
+	var hits float64
+	for _, group := range f.list(root) {
+		text, _ := f.read(root + group + "/memory.events") // Without the file there is no limit.
+		for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
+			key, rest := cutField(line)
+			if count, ok := parseFirstNumber(rest); ok && string(key) == "oom" {
+				hits += count
+			}
+		}
+	}
+	return Of(hits)
+}

@@ -27,7 +27,7 @@ func (m *Monitor) collectSwap(_ context.Context, r *Report) error {
 	if err != nil {
 		return replaceNotExist(err, errNoVmstat)
 	}
-	var stalls Value
+	var stalls, sweeps Value
 	for line, remaining := cutLine(text); line != nil; line, remaining = cutLine(remaining) {
 		key, rest := cutField(line)
 		switch string(key) {
@@ -43,6 +43,10 @@ func (m *Monitor) collectSwap(_ context.Context, r *Report) error {
 			if kills, ok := parseFirstNumber(rest); ok {
 				r.OOMKills = Of(kills)
 			}
+		case "pageoutrun":
+			if runs, ok := parseFirstNumber(rest); ok {
+				sweeps = Of(runs)
+			}
 		default:
 			if !bytes.HasPrefix(key, []byte("allocstall")) { // one for each zone
 				continue
@@ -52,7 +56,7 @@ func (m *Monitor) collectSwap(_ context.Context, r *Report) error {
 			}
 		}
 	}
-	r.HostOOMKills = m.kills.update(r.OOMKills, stalls)
+	r.HostOOMKills = m.kills.update(r.OOMKills, stalls, sweeps, m.files.countLimitHits)
 	return nil
 }
 
@@ -74,25 +78,33 @@ func (m *Monitor) collectZram(r *Report) {
 
 // killCounter separates the kills for the host's lack of memory from those at a control group's limit. The kernel has one
 // counter for both. But it reclaims memory before it kills, and counts an allocstall only if it does so for the host.
+//
+// With lru_gen's min_ttl_ms, which Raspberry Pi OS sets, kswapd kills before any allocation stalls. It also runs on a
+// sound host, so its runs count only if no control group has hit its limit.
 type killCounter struct {
-	kills, stalls Value // of the previous round
-	stalled       bool  // in that round: a round may end between the reclaim and the kill
-	hostKills     float64
+	kills, stalls, sweeps Value // of the previous round
+	stalled, swept        bool  // in that round: a round may end between the reclaim and the kill
+	limitHits             Value // at the previous kill
+	hostKills             float64
 }
 
-// update takes the kernel's counters of OOM kills and allocation stalls, and returns how many kills since the first
-// call were due to the host's lack of memory. If stalls is unknown, every kill counts.
-func (c *killCounter) update(kills, stalls Value) Value {
+// update takes the kernel's counters of OOM kills, allocation stalls and runs of kswapd, and returns how many kills
+// since the first call were due to the host's lack of memory. If stalls is unknown, every kill counts.
+func (c *killCounter) update(kills, stalls, sweeps Value, countLimitHits func() Value) Value {
 	if !kills.known {
 		return Value{}
 	}
-	stalled := !stalls.known || (c.stalls.known && stalls.number != c.stalls.number)
-	hasNewKills := c.kills.known && kills.number > c.kills.number
-	if hasNewKills && (stalled || c.stalled) {
-		c.hostKills += kills.number - c.kills.number
+	stalled := !stalls.known || (c.stalls.known && stalls != c.stalls)
+	swept := c.sweeps.known && sweeps != c.sweeps
+	if kills != c.kills {
+		limitHits := countLimitHits()
+		byKswapd := (swept || c.swept) && limitHits.known && limitHits.number <= c.limitHits.number
+		if c.kills.known && kills.number > c.kills.number && (stalled || c.stalled || byKswapd) {
+			c.hostKills += kills.number - c.kills.number
+		}
+		c.limitHits = limitHits
 	}
-	c.kills = kills
-	c.stalls = stalls
-	c.stalled = stalled
+	c.kills, c.stalls, c.sweeps = kills, stalls, sweeps
+	c.stalled, c.swept = stalled, swept
 	return Of(c.hostKills)
 }
