@@ -29,7 +29,6 @@ var hostFiles = []struct{ path, keep string }{
 	{"/proc/uptime", `.+`},
 	{"/proc/loadavg", `.+`},
 	{"/sys/class/thermal/thermal_zone0/temp", `.+`},
-	{"/sys/devices/platform/soc/soc:firmware/get_throttled", `.+`},
 	{"/proc/mounts", `(?m)^(?:/dev/\S+ \S+|\S+ /|\S+ /sys/fs/cgroup) \S+ r[ow]`},
 	{"/proc/modules", `(?m)^(?:nf|xt_|ip_|ip6_|\w+_diag|\w+_wdt)\w*`},
 }

@@ -45,13 +45,13 @@ func (h hostRoot) checkMemoryCgroup() api.Finding {
 		}
 	}
 	if len(h.read("proc/cgroups")) == 0 && len(h.read("sys/fs/cgroup/cgroup.controllers")) == 0 {
-		return api.Finding{Check: "memory cgroup", Result: api.FindingUnknown, What: "whether it is there cannot be seen", Do: "as root `cat /proc/cgroups` shows it: the line of memory has to end in 1"}
+		return api.Finding{Check: "memory cgroup", Result: api.FindingUnknown, What: "whether the kernel has the memory cgroup cannot be seen", Do: "as root `cat /proc/cgroups` shows it: the line of memory has to end in 1"}
 	}
 	where := "the kernel's command line"
 	if paths := CmdlineFiles(string(h)); len(paths) > 0 {
 		where = "the line in " + strings.Join(paths, " and ")
 	}
-	return api.Finding{Check: "memory cgroup", Result: api.FindingWrong, What: "the kernel has none: kubelet and k3s do not start", Do: "add cgroup_enable=memory cgroup_memory=1 to " + where + ", and reboot"}
+	return api.Finding{Check: "memory cgroup", Result: api.FindingWrong, What: "the kernel runs without the memory cgroup, so kubelet and k3s do not start", Do: "add cgroup_enable=memory cgroup_memory=1 to " + where + ", and reboot"}
 }
 
 // PowerSave returns a warning if a wireless interface has power saving on. on is the setting as the driver reports it,

@@ -85,8 +85,9 @@ func coreExamples() map[string]string {
   sudo relevo token revoke 7ZK2M0QD
   sudo relevo token revoke --all`,
 		"relevo invite": `
-  sudo relevo invite pi3 | ssh pi3 sudo relevo join -
-  sudo relevo invite pi3 -o pi3.invitation`,
+  sudo relevo invite pi3 -o pi3.invitation
+  sudo relevo invite pi3 | ssh pi3 'umask 077; cat >invitation'
+  ssh -t pi3 'sudo relevo join invitation; rm invitation'`,
 		"relevo rename": `
   sudo relevo rename kitchen`,
 		"relevo leave": `
@@ -144,7 +145,9 @@ func coreExamples() map[string]string {
   relevo kubernetes rbac | kubectl apply -f -
   relevo kubernetes rbac --conditions --nodes pi1,pi2 | kubectl apply -f -`,
 		"relevo kubernetes token": `
-  relevo kubernetes token | ssh pi3 'sudo install -m 600 /dev/stdin /etc/relevo/kubernetes.token'`,
+  sudo relevo kubernetes token | sudo install -m 600 /dev/stdin /etc/relevo/kubernetes.token
+  sudo relevo kubernetes token | ssh pi3 'umask 077; cat >token'
+  ssh -t pi3 'sudo install -m 600 token /etc/relevo/kubernetes.token; rm token'`,
 
 		"relevo config check": `
   sudo relevo config check
