@@ -155,6 +155,7 @@ const (
 	CodeKubeletDown  Code = "kubelet-down"
 	CodeKubeletGone  Code = "kubelet-down.gone"
 	CodeNodeNotReady Code = "node-not-ready"
+	CodeSecondNode   Code = "second-node"
 )
 
 // One agent.

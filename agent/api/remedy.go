@@ -13,6 +13,7 @@ const (
 	RemedySwitchOn       Remedy = "switch-on"
 	RemedyStartAgent     Remedy = "start-agent"
 	RemedyStartKubelet   Remedy = "start-kubelet"
+	RemedyRestoreName    Remedy = "restore-name" // of a host that has registered a second Node
 	RemedyRejoin         Remedy = "rejoin"
 	RemedyRepairDisk     Remedy = "repair-disk"
 	RemedyRepairDataDisk Remedy = "repair-data-disk"
@@ -60,8 +61,8 @@ const (
 // ActsOnHost reports whether a remedy is the same step for all services of a host.
 func (r Remedy) ActsOnHost() bool {
 	return slices.Contains([]Remedy{
-		RemedySwitchOn, RemedyStartAgent, RemedyStartKubelet, RemedyRejoin, RemedyRepairDisk, RemedyRepairDataDisk, RemedyReboot, RemedyMakeRoom,
-		RemedyAwaitUpdate, RemedyDeclareLost, RemedyLeaveDisk,
+		RemedySwitchOn, RemedyStartAgent, RemedyStartKubelet, RemedyRestoreName, RemedyRejoin, RemedyRepairDisk, RemedyRepairDataDisk, RemedyReboot,
+		RemedyMakeRoom, RemedyAwaitUpdate, RemedyDeclareLost, RemedyLeaveDisk,
 	}, r)
 }
 

@@ -123,6 +123,8 @@ type Node struct {
 	Name, Architecture, Address string
 	Labels                      map[string]string
 	Boot                        string // as its kubelet last reported it
+	Machine                     string // its host's machine-id
+	SecondNode                  string // the Node that its host runs instead, since it got another host name; only [Client.NodeList] knows it
 	Memory                      string // that pods may request
 	Closed                      string // why it takes no new pod; "" = it does
 	Cordoned                    bool
@@ -161,15 +163,33 @@ func (c *Client) NodeList(ctx context.Context) ([]Node, error) {
 	if c.view != nil { // Such a client reads them often.
 		memo = &c.view.nodes
 	}
-	return List(ctx, c, memo, nodesPath, func(text json.RawMessage) (Node, error) {
+	nodes, err := List(ctx, c, memo, nodesPath, func(text json.RawMessage) (Node, error) {
 		node, err := Unmarshal[APINode](text)
 		return node.summary(), err
 	})
+	markSecondNodes(nodes)
+	return nodes, err
+}
+
+// markSecondNodes sets [Node.SecondNode]. Either sign alone would mislead: copies of a card share their machine-id,
+// and DHCP gives a dead host's address to another.
+func markSecondNodes(nodes []Node) {
+	for i, first := range nodes {
+		if first.SilentSince.IsZero() || first.Machine == "" {
+			continue
+		}
+		for _, second := range nodes {
+			if second.SilentSince.IsZero() && second.Machine == first.Machine && second.Address == first.Address {
+				nodes[i].SecondNode = second.Name
+			}
+		}
+	}
 }
 
 func (n *APINode) summary() Node {
 	s := Node{Name: n.Name, Labels: n.Labels, Architecture: n.Status.NodeInfo.Architecture, Memory: n.Status.Allocatable.Memory}
 	s.Boot = n.Status.NodeInfo.BootID
+	s.Machine = n.Status.NodeInfo.MachineID
 	s.FencedBoot = n.Annotations[fencedBoot]
 	s.Cordoned = n.Spec.Unschedulable
 	s.InMaintenance = s.Cordoned && !n.CordonedByOperator()

@@ -102,6 +102,7 @@ type APINode struct {
 		NodeInfo struct {
 			Architecture string `json:"architecture"`
 			BootID       string `json:"bootID"`
+			MachineID    string `json:"machineID"`
 		} `json:"nodeInfo"`
 	} `json:"status"`
 }

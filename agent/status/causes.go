@@ -10,7 +10,7 @@ import (
 // outage lists the kinds of problem that follow when the API is unreachable and no standby can help.
 var outage = []api.Code{
 	api.CodeNoMaster, api.CodeMasterChanging, api.CodeMasterUnfit, api.CodeAPIDown, api.CodeAPIUnchecked, api.CodeVIPMissing, api.CodeNoFailover,
-	api.CodeStandbyUnready, api.CodeStandbyBehind, api.CodeWritesUnprotected, api.CodeNodeNotReady, api.CodeKubeletDown, api.CodeConditionsUnwritten,
+	api.CodeStandbyUnready, api.CodeStandbyBehind, api.CodeWritesUnprotected, api.CodeNodeNotReady, api.CodeSecondNode, api.CodeKubeletDown, api.CodeConditionsUnwritten,
 	api.CodeAppWaits, api.CodeAppDown, api.CodeWorkloadsDown,
 }
 

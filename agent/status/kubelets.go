@@ -26,9 +26,10 @@ type summaryRequest struct {
 
 // kubeNode is a Node as the master's API has it.
 type kubeNode struct {
-	Name     string `json:"name"`
-	Address  string `json:"address,omitempty"`
-	NotReady string `json:"not_ready,omitempty"` // why; "" = it is Ready, or may still become so after a change of the master
+	Name       string `json:"name"`
+	Address    string `json:"address,omitempty"`
+	NotReady   string `json:"not_ready,omitempty"`   // why; "" = it is Ready, or may still become so after a change of the master
+	SecondNode string `json:"second_node,omitempty"` // see [kube.Node.SecondNode]
 }
 
 // kubelet describes the unit that makes this host a Node.
@@ -113,7 +114,7 @@ func (r *Reporter) listNodes(ctx context.Context) (nodes []kubeNode) {
 	}
 	settled := r.parts.Mastership.ServingFor() >= host.KubeletGrace
 	for _, n := range all {
-		node := kubeNode{Name: n.Name, Address: n.Address}
+		node := kubeNode{Name: n.Name, Address: n.Address, SecondNode: n.SecondNode}
 		if settled {
 			node.NotReady = sanitize.Line(n.NotReady, 300)
 		}

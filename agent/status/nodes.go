@@ -30,6 +30,9 @@ func (in observations) nodeProblems() problemList {
 			out.warn(api.CodeKubeletDown, values, member+" cannot run pods", k.Unit+" is stopped",
 				"on "+member+": `sudo systemctl start "+k.Unit+"`; if it stops again, `journalctl -u "+k.Unit+"` shows why")
 		case n.NotReady == "", k.State == host.KubeletChanging:
+		case member != "" && n.SecondNode != "":
+			out.warn(api.CodeSecondNode, about{Node: member, Name: n.SecondNode}, member+" has registered a second Node, "+n.SecondNode,
+				"its host name has changed, as cloud-init does at a boot, and the pods of the Node "+n.Name+" do not run", restoreName(member, n, k.Unit))
 		case k.Unit != "":
 			values.Name = n.Name
 			out.warn(api.CodeNodeNotReady, values, "the Node "+n.Name+" is NotReady", n.NotReady,
@@ -41,6 +44,16 @@ func (in observations) nodeProblems() problemList {
 		}
 	}
 	return limited(out)
+}
+
+// restoreName returns the steps that make a host its first Node again, also after the next boot.
+func restoreName(member string, n kubeNode, unit string) string {
+	restart := "sudo reboot"
+	if unit != "" {
+		restart = "sudo systemctl restart " + unit
+	}
+	return "on " + member + ": `sudo hostnamectl set-hostname " + n.Name + "` and `" + restart + "`; then `kubectl delete node " + n.SecondNode + "`. " +
+		"With cloud-init, also type there `echo 'preserve_hostname: true' | sudo tee /etc/cloud/cloud.cfg.d/99-hostname.cfg`"
 }
 
 // memberOf returns the member that runs a Node; "" = none. The address counts only for a member without a Node of its

@@ -27,7 +27,9 @@ func TestNodeProblems(t *testing.T) {
 		"it names no kubelet":    {&Summary{}, []kubeNode{notReady}, api.CodeNodeNotReady, "kubectl describe node m4"},
 		"a Node of another name": {&Summary{Kubelet: running, NodeName: "other"}, []kubeNode{ready, other}, api.CodeNodeNotReady, "on m4:"},
 		"left by a rename":       {&Summary{Kubelet: running}, []kubeNode{ready, other}, api.CodeNodeNotReady, "kubectl delete node other"},
-		"a planned reboot":       {nil, []kubeNode{other}, api.CodeBoardRestarts, "wait"},
+		"a second Node": {&Summary{Kubelet: running}, []kubeNode{{Name: "m4", NotReady: "silent", SecondNode: "pi"}, {Name: "pi", Address: other.Address}},
+			api.CodeSecondNode, "`sudo hostnamectl set-hostname m4` and `sudo systemctl restart k`; then `kubectl delete node pi`"},
+		"a planned reboot": {nil, []kubeNode{other}, api.CodeBoardRestarts, "wait"},
 	} {
 		in := healthy()
 		in.nodes, in.members[3].Addr = tt.nodes, other.Address

@@ -89,7 +89,7 @@ func namesAbsentHosts(p api.Problem) bool {
 
 // foundByMaster reports whether a new master has to discover a problem again.
 func foundByMaster(p api.Problem) bool {
-	return p.FromReconciler() || isOneOf(p, api.CodeKubeletDown, api.CodeNodeNotReady)
+	return p.FromReconciler() || isOneOf(p, api.CodeKubeletDown, api.CodeNodeNotReady, api.CodeSecondNode)
 }
 
 // needsMaster reports whether an outage causes a problem, or hides it.

@@ -61,6 +61,8 @@ type Situation struct {
 	NoMaster string // why the cluster has no master without the host
 	NotLost  string // why the master would not declare the host lost
 
+	SecondNode string // with FaultKubelet, the Node that the host runs instead
+
 	// Only a single service has these.
 	Strays      bool // `relevo lost` would start its pod on another host, without the uncopied data
 	Booting     bool // the host's agent has just started, and its kubelet may follow
@@ -294,6 +296,8 @@ func (s Situation) remedies(r Recovery) []api.Remedy {
 		return []api.Remedy{api.RemedyRestoreCopy}
 	case s.Fault == FaultAgent:
 		return []api.Remedy{api.RemedyStartAgent}
+	case s.Fault == FaultKubelet && s.SecondNode != "":
+		return []api.Remedy{api.RemedyRestoreName}
 	case s.Fault == FaultKubelet:
 		return []api.Remedy{api.RemedyStartKubelet}
 	case s.Fault == FaultDeadMount:

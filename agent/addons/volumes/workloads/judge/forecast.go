@@ -86,6 +86,7 @@ func (w workload) situationOn(pod Pod, h Host) (s plan.Situation) {
 			s.Membership = plan.Stranger
 		}
 	}
+	s.SecondNode = h.Node.SecondNode
 	s.Uncopied = w.whyUncopied(pod)
 	s.Strays = w.mayStray() && w.whyNowhereElse(pod, h) == ""
 	s.Tied = w.whyLosesStorage(pod, h)

@@ -207,6 +207,12 @@ func TestState(t *testing.T) {
 			s.protect(nil)
 			s.lose(time.Minute)
 		}, "down 1m", "relevo lost n2", true},
+		"its host has another name": {claimed, func(s *scene) {
+			s.protect(nil)
+			s.Hosts[1].Node.NotReady = "silent"
+			s.Hosts[1].Node.SecondNode = "raspberrypi"
+			s.Hosts[1].LastHeard = now.Add(-time.Hour)
+		}, "down 60m: the kubelet of n2 runs as the Node raspberrypi", "give n2 its host name back", true},
 		"its data disk has failed": {claimed, func(s *scene) {
 			s.protect(nil).Situation.Fault = plan.FaultDataDisk
 		}, "impaired: its data disk on n2", "relevo lost n2", true},

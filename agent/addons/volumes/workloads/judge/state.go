@@ -47,6 +47,8 @@ func (x *index) diagnoseHost(h Host) (api.Cause, string) {
 		return api.CauseHostSilent, h.Name + " does not answer"
 	case h.Node.DiskFailed:
 		return api.CauseDiskFailed, "the disk of " + h.Name + " has failed"
+	case h.Node.SecondNode != "":
+		return api.CauseKubeletDown, "the kubelet of " + h.Name + " runs as the Node " + h.Node.SecondNode
 	case h.Node.NotReady != "":
 		return api.CauseKubeletDown, "the kubelet of " + h.Name + " is not ready"
 	}
