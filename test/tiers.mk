@@ -161,7 +161,7 @@ e2e: $(if $(chosen),,programs) labs ## the tests on hosts and with real programs
 	@$(call verdict,$^)
 
 test-arm: FORMAT = testname
-test-arm: ## an emulated ARMv6 and an ARMv7 board boot, install the package, join and vote (root)
+test-arm: ## emulated ARMv6, ARMv7 and arm64 boards install the package and join; the last becomes the master (root)
 	$(as_root)
 	@$(call gotest,$@) -tags e2e,booted -parallel 1 -timeout 90m -run '^TestBooted' ./test/e2e
 	@$(call verdict,$@)

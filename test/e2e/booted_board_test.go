@@ -28,18 +28,25 @@ const (
 	boardBehind = 150 * 24 * time.Hour
 )
 
-// armhfDeb builds the packages for 32-bit boards, once. The others lie beside the one that it returns.
-var armhfDeb = sync.OnceValues(func() (string, error) {
-	dist, err := filepath.Abs("../../.cache/deb-armhf")
-	if err != nil {
-		return "", err
-	}
-	out, err := exec.Command("make", "-C", "../..", "deb", "VERSION="+version, "DIST="+dist, "DEB_ARCHES=armhf:arm:6 armel:arm:6").CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("make deb: %w\n%s", err, out)
-	}
-	return filepath.Join(dist, "relevo_"+version+"_armhf.deb"), nil
-})
+// armhfDeb and arm64Deb build the packages for boards, once. The others lie beside the one that they return.
+var (
+	armhfDeb = boardDeb("armhf", "armhf:arm:6 armel:arm:6")
+	arm64Deb = boardDeb("arm64", "arm64:arm64:")
+)
+
+func boardDeb(arch, arches string) func() (string, error) {
+	return sync.OnceValues(func() (string, error) {
+		dist, err := filepath.Abs("../../.cache/deb-" + arch)
+		if err != nil {
+			return "", err
+		}
+		out, err := exec.Command("make", "-C", "../..", "deb", "VERSION="+version, "DIST="+dist, "DEB_ARCHES="+arches).CombinedOutput()
+		if err != nil {
+			return "", fmt.Errorf("make deb: %w\n%s", err, out)
+		}
+		return filepath.Join(dist, "relevo_"+version+"_"+arch+".deb"), nil
+	})
+}
 
 // board is an emulated board with relevo. Its methods fail the test.
 type board struct {
@@ -51,7 +58,11 @@ type board struct {
 // More packages are left in /root.
 func newBoard(t *testing.T, lab *hosts.Lab, m hosts.Model, machine string, more ...string) *board {
 	t.Helper()
-	file, err := armhfDeb()
+	build, arch := armhfDeb, "armhf"
+	if m == hosts.ARM64 {
+		build, arch = arm64Deb, "arm64"
+	}
+	file, err := build()
 	ok(t, err)
 	deb, err := os.ReadFile(file)
 	ok(t, err)
@@ -74,7 +85,7 @@ func newBoard(t *testing.T, lab *hosts.Lab, m hosts.Model, machine string, more 
 	begin := time.Now()
 	b.sh("cd /boot/firmware; apt-get install -y -q ./package.deb; rm package.deb; find . -name '*.deb' -exec mv {} /root \\;")
 	t.Logf("installed on %s in %.1f s", machine, time.Since(begin).Seconds())
-	if got := b.sh(`dpkg-query -W -f '${Architecture} ${Status}' relevo`); got != "armhf install ok installed" {
+	if got := b.sh(`dpkg-query -W -f '${Architecture} ${Status}' relevo`); got != arch+" install ok installed" {
 		t.Fatalf("dpkg says %q", got)
 	}
 	ok(t, b.Shutdown(within(t, boardStep)))

@@ -15,30 +15,42 @@ import (
 
 // Model is a kind of board that qemu emulates.
 type Model struct {
+	system     boardSystem
 	flavour    string // of Debian's kernel
 	partitions string // the card's partitions in /dev, without their number
-	qemu       string // arguments; the drive is "card", the network "lan"
+	qemu       string // program and arguments; the drive is "card", the network "lan"
 	kernel     string // arguments
 	deviceTree bool   // qemu does not make one for this machine
 }
 
+// qemu32 makes a second of a busy board 250 million instructions, so its timeouts hold however busy this machine is.
+const qemu32 = "qemu-system-arm -icount shift=2,sleep=on "
+
 var (
 	// ARMv6 is a Raspberry Pi 1 with 512 MB, an SD card, and its network on USB.
 	ARMv6 = Model{
-		flavour: "rpi", partitions: "/dev/mmcblk0p", deviceTree: true,
+		system: system32, flavour: "rpi", partitions: "/dev/mmcblk0p", deviceTree: true,
 		// Without port=1 qemu adds a hub, which costs 100,000 interrupts a boot.
-		qemu: "-M raspi1ap -device sd-card,drive=card -device usb-net,netdev=lan,port=1",
+		qemu: qemu32 + "-M raspi1ap -device sd-card,drive=card -device usb-net,netdev=lan,port=1",
 		// The power driver panics in qemu. With highres a busy machine makes the board lose its timer.
 		kernel: "initcall_blacklist=bcm2835_power_driver_init highres=off",
 	}
 	// ARMv7 has the processor of a Raspberry Pi 2 with one core, 512 MB, and virtio.
 	ARMv7 = Model{
-		flavour: "armmp", partitions: "/dev/vda",
-		qemu: "-M virt,highmem=off -cpu cortex-a7 -m 512 -device virtio-blk-device,drive=card -device virtio-net-device,netdev=lan",
+		system: system32, flavour: "armmp", partitions: "/dev/vda",
+		qemu: qemu32 + "-M virt,highmem=off -cpu cortex-a7 -m 512 -device virtio-blk-device,drive=card -device virtio-net-device,netdev=lan",
+	}
+	// ARM64 has the processor of a Raspberry Pi 5 with one core, its pages of 16 KiB, 2 GB, and virtio. Its clock runs
+	// in real time, as that of a master has to.
+	ARM64 = Model{
+		system: system64, flavour: "arm64-16k", partitions: "/dev/vda",
+		qemu: "qemu-system-aarch64 -M virt,gic-version=2 -cpu cortex-a76 -m 2048 -device virtio-blk-device,drive=card -device virtio-net-device,netdev=lan",
+		// Each of these spares the emulator work.
+		kernel: "mitigations=off norandmaps transparent_hugepage=never psi=0",
 	}
 )
 
-// Board is an emulated 32-bit ARM machine on a lab's bridge, with Debian, systemd, D-Bus, avahi and apt. Unlike a
+// Board is an emulated ARM machine on a lab's bridge, with Debian, systemd, D-Bus, avahi and apt. Unlike a
 // [Host] it has its own kernel, clock and page cache. Its card has a FAT partition at /boot/firmware. Only one
 // goroutine may switch it on and off.
 type Board struct {
@@ -64,7 +76,7 @@ func (l *Lab) AddBoard(ctx context.Context, name string, m Model, clock time.Tim
 	if !hostName(name) || l.Host(name) != nil {
 		return nil, fmt.Errorf("add board %s: the name must be new, and 1 to 12 letters, digits or hyphens, a letter first", name)
 	}
-	image, err := boardImage(ctx, l.opts.Out)
+	image, err := boardImage(ctx, l.opts.Out, m.system)
 	if err != nil {
 		return nil, fmt.Errorf("add board %s: %w", name, err)
 	}
@@ -142,15 +154,13 @@ func (b *Board) startQemu(ctx context.Context) error {
 	kernel := fmt.Sprintf("console=ttyAMA0 quiet panic=-1 random.trust_bootloader=on systemd.hostname=%s %s "+
 		"rlv_card=%s rlv_clock=%d rlv_mac=02:52:4c:56:00:%02x rlv_address=%s/%d rlv_gateway=%s",
 		b.Name, m.kernel, m.partitions, b.Clock.Unix(), boardNumber, b.IP, Prefix, SwitchIP)
-	args := slices.Concat([]string{"ip", "netns", "exec", bridgeNetns, "qemu-system-arm",
+	args := slices.Concat([]string{"ip", "netns", "exec", bridgeNetns}, strings.Fields(m.qemu), []string{
 		"-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio",
-		// A second of a busy board is 250 million instructions, so its timeouts hold however busy this machine is.
-		"-icount", "shift=2,sleep=on",
 		"-kernel", starter + ".kernel", "-initrd", starter + ".initramfs", "-append", kernel,
 		// What qemu has written outlives it in this machine's page cache, so it need not sync.
 		"-drive", "id=card,if=none,format=raw,cache=unsafe,file=" + b.dir + "/card.img",
 		"-netdev", "tap,id=lan,script=no,downscript=no,ifname=" + b.Name,
-	}, strings.Fields(m.qemu))
+	})
 	if m.deviceTree {
 		// The firmware of a Pi gives the kernel a seed. Without one, D-Bus waits many minutes for entropy.
 		const seed = `cp "$1" "$2" && fdtput -p -t s "$2" /chosen rng-seed "$3"`

@@ -11,6 +11,7 @@ cp root/usr/share/base-passwd/passwd.master root/etc/passwd
 cp root/usr/share/base-passwd/group.master root/etc/group
 cp root/usr/share/libc-bin/nsswitch.conf root/etc/
 echo 'u avahi - "Avahi mDNS daemon" /run/avahi-daemon' >root/usr/lib/sysusers.d/avahi.conf
+sed -i 's/^u!/u/' root/usr/lib/sysusers.d/*.conf # This machine's systemd may be older.
 systemd-sysusers --root="$1/root"
 for stack in auth account password session session-noninteractive; do
 	echo "${stack%-*} required pam_permit.so" >"root/etc/pam.d/common-$stack"
@@ -20,9 +21,9 @@ ln -s which.debianutils root/usr/bin/which
 rm -rf root/var/run root/var/lock
 ln -s /run root/var/run
 ln -s /run/lock root/var/lock
-mkdir -p root/boot/firmware root/var/log/journal root/var/lib/dpkg/updates
+mkdir -p root/boot/firmware root/etc/systemd/journald.conf.d root/var/lib/dpkg/updates
 echo 1 >root/var/lib/dpkg/info/format
-printf 'armel\narmhf\n' >root/var/lib/dpkg/arch
+printf '[Journal]\nStorage=volatile\n' >root/etc/systemd/journald.conf.d/pi.conf # as on Raspberry Pi OS
 : >root/etc/machine-id
 : >root/etc/resolv.conf
 # systemd would set a clock that is behind to the day of its own build.
@@ -50,9 +51,13 @@ systemctl --root=root mask getty.target serial-getty@.service systemd-logind.ser
 	systemd-journal-catalog-update.service systemd-firstboot.service systemd-tmpfiles-clean.timer \
 	systemd-modules-load.service modprobe@.service systemd-sysusers.service systemd-repart.service
 
+# A system with modprobe loads the modules that it needs.
+if [ -e root/usr/bin/kmod ]; then cp -a "$fetched"/kernels/*/lib/modules root/usr/lib/; fi
+
 # qemu wants the size of an SD card to be a power of two.
 truncate -s 1G card.img
-printf 'start=%d, size=64MiB, type=c\nstart=128MiB, type=83\n' $((boot / 512)) | sfdisk -q card.img
+# The third partition is empty, for a test's own file system.
+printf 'start=%d, size=64MiB, type=c\nstart=128MiB, type=83\nstart=72MiB, size=56MiB, type=7\n' $((boot / 512)) | sfdisk -q card.img
 mkfs.vfat -F 32 -s 1 -n BOOTFS --offset $((boot / 512)) card.img 65536
 mke2fs -q -t ext4 -b 4096 -L rootfs -d root -E offset=$((128 << 20)) card.img 896M
 
@@ -84,27 +89,31 @@ mount --move /dev /root/dev
 exec switch_root /root /sbin/init
 EOF
 
-# starter FLAVOUR MODULES… makes the kernel and the initramfs of a model. The card has no modules.
+# starter FLAVOUR MODULES… makes the kernel and the initramfs of a model.
 starter() {
 	flavour=$1
+	kernel=$fetched/kernels/$1
 	shift
+	[ -e "$kernel" ] || return 0
 	mkdir -p initramfs/bin initramfs/dev initramfs/proc initramfs/root initramfs/modules
 	install init initramfs/
 	cp root/bin/busybox initramfs/bin/
-	modprobe -C /dev/null -d "$fetched/$flavour" -S "$(ls "$fetched/$flavour/lib/modules")" --show-depends -a \
+	modprobe -C /dev/null -d "$kernel" -S "$(ls "$kernel/lib/modules")" --show-depends -a \
 		crc32c_generic ext4 vfat nls_cp437 nls_ascii nft_queue nfnetlink_queue tcp_diag "$@" >modules
 	awk '$1 == "insmod" && !seen[$2]++ { printf "%02d %s\n", ++n, $2 }' modules | while read -r n file; do
-		cp "$file" "initramfs/modules/$n-${file##*/}"
+		xz -dcf "$file" >"initramfs/modules/$n-$(basename "$file" .xz)"
 	done
 	(cd initramfs && find . | cpio --quiet -o -H newc) >"$flavour.initramfs"
-	cp "$fetched/$flavour"/boot/vmlinuz-* "$flavour.kernel"
+	cp "$kernel"/boot/vmlinuz-* "$flavour.kernel"
 	rm -r initramfs modules
 }
 starter rpi bcm2835 mmc_block phy-generic dwc2 cdc_subset
 starter armmp virtio_mmio virtio_blk virtio_net
+starter arm64-16k virtio_mmio virtio_blk virtio_net
+rm -r root init
 
 # qemu has neither the power domain of the B+'s USB nor the hub that is soldered to it.
-cp "$fetched"/rpi/usr/lib/linux-image-*/bcm2835-rpi-b-plus.dtb rpi.dtb
+[ -e rpi.kernel ] || exit 0
+cp "$fetched"/kernels/rpi/usr/lib/linux-image-*/bcm2835-rpi-b-plus.dtb rpi.dtb
 fdtput -d rpi.dtb /soc/usb@7e980000 power-domains
 fdtput -r rpi.dtb /soc/usb@7e980000/usb1@1
-rm -r root init

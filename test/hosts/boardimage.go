@@ -18,7 +18,7 @@ var (
 // boardTools maps each program that boards need besides those of hosts to its Debian package.
 var boardTools = map[string]string{
 	"qemu-system-arm": "qemu-system-arm", "mcopy": "mtools", "mkfs.vfat": "dosfstools", "mke2fs": "e2fsprogs",
-	"sfdisk": "fdisk", "fdtput": "device-tree-compiler", "depmod": "kmod", "cpio": "cpio",
+	"sfdisk": "fdisk", "fdtput": "device-tree-compiler", "depmod": "kmod", "cpio": "cpio", "xz": "xz-utils",
 }
 
 const (
@@ -26,9 +26,18 @@ const (
 	shellPort  = 2323    // of the shell that runs commands on a board; only the lab's network reaches it
 )
 
+// boardSystem is a Debian for boards. Its lists have spaces between their words; see boardfetch.sh.
+type boardSystem struct{ suite, architectures, kernels, packages string }
+
+var (
+	// Debian's armhf needs ARMv7, so this system is armel.
+	system32 = boardSystem{suite, "armel armhf", "rpi:armel armmp:armhf", "usr-is-merged"}
+	system64 = boardSystem{"trixie", "arm64", "arm64-16k:arm64", "dosfstools exfatprogs kmod nftables socat"}
+)
+
 // boardImage returns the directory with a new card, and with the kernel and initramfs of each model. It installs
 // the tools and makes the directory at the first call on a machine. Progress goes to out.
-func boardImage(ctx context.Context, out io.Writer) (string, error) {
+func boardImage(ctx context.Context, out io.Writer, s boardSystem) (string, error) {
 	if err := Install(ctx, out, boardTools); err != nil {
 		return "", err
 	}
@@ -38,7 +47,7 @@ func boardImage(ctx context.Context, out io.Writer) (string, error) {
 			return err
 		})
 	}
-	fetched, err := made("board-debian-"+suite, boardFetchScript, mirror(), suite)
+	fetched, err := made("board-debian-"+digest(s), boardFetchScript, mirror(), s.suite, s.architectures, s.kernels, s.packages)
 	if err != nil {
 		return "", err
 	}
