@@ -15,14 +15,14 @@ import (
 //go:embed static
 var static embed.FS
 
-// servedContent returns a file as a browser gets it. A script lacks the lines that only have a comment.
+// servedContent returns a file as a browser gets it. A script lacks its indentation, and the lines that only have a comment.
 func servedContent(name string) (served []byte) {
 	content, _ := static.ReadFile(name) // it is part of the program
 	if path.Ext(name) != ".js" {
 		return content
 	}
 	for line := range bytes.Lines(content) {
-		if !bytes.HasPrefix(bytes.TrimSpace(line), []byte("//")) {
+		if line = bytes.TrimLeft(line, " \t"); !bytes.HasPrefix(line, []byte("//")) {
 			served = append(served, line...)
 		}
 	}
