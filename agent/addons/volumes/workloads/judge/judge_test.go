@@ -211,8 +211,7 @@ func TestState(t *testing.T) {
 			s.protect(nil)
 			s.Hosts[1].Node.NotReady = "silent"
 			s.Hosts[1].Node.SecondNode = "raspberrypi"
-			s.Hosts[1].LastHeard = now.Add(-time.Hour)
-		}, "down 60m: the kubelet of n2 runs as the Node raspberrypi", "give n2 its host name back", true},
+		}, "impaired: the kubelet of n2 runs as the Node raspberrypi", "give n2 its host name back", true},
 		"its data disk has failed": {claimed, func(s *scene) {
 			s.protect(nil).Situation.Fault = plan.FaultDataDisk
 		}, "impaired: its data disk on n2", "relevo lost n2", true},
