@@ -5,6 +5,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -40,10 +41,10 @@ func TestSecondNode(t *testing.T) {
 
 	n2.must(t, "mkdir -p /etc/cloud/cloud.cfg.d")
 	for _, quoted := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(advice, -1) {
-		if command := quoted[1]; strings.HasPrefix(command, "kubectl ") {
-			l.nodes[0].must(t, "k3s "+command)
+		if name, deletes := strings.CutPrefix(quoted[1], "kubectl delete node "); deletes {
+			l.kubeDo(t, http.MethodDelete, "/api/v1/nodes/"+name, "")
 		} else {
-			n2.must(t, strings.ReplaceAll(command, "sudo ", ""))
+			n2.must(t, quoted[1])
 		}
 	}
 	l.waitProblems(t, "")
