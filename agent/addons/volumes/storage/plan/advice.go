@@ -75,7 +75,7 @@ func (s Situation) describe(remedy api.Remedy) string {
 	case api.RemedyStartKubelet:
 		return "start the kubelet of " + host + ": `kubectl describe node " + s.Host.Node + "` shows its state"
 	case api.RemedyRestoreName:
-		return "give " + host + " its host name back, since it runs the Node " + s.SecondNode + " instead: `relevo status` has the commands"
+		return "give " + host + " its host name back, since it runs the Node " + s.SecondNode + " instead: a warning of `relevo status` has the commands"
 	case api.RemedyRejoin:
 		return "to keep all its data, let " + host + " join again (`relevo token create`), and move the application"
 	case api.RemedyRepairDisk:
