@@ -122,6 +122,22 @@ func TestPageFollowsTheServicesOfALostHost(t *testing.T) {
 	}
 }
 
+func TestPageOffersTheWayBackToAHostPath(t *testing.T) {
+	const patch = `kubectl -n default patch deployment grafana -p '{"spec":{"nodeName":"pi3"}}'`
+	answers, named := household()
+	w := named["grafana"]
+	w.State = api.WorkloadImpaired
+	w.Incident, w.DataOn = "pi3", "pi3"
+	w.Explain(api.CauseStray, "pi3", "it runs without its data")
+	w.Advise(api.Way{Remedy: api.RemedyPinToData, Text: "`" + patch + "` takes it back"}, api.Way{Remedy: api.RemedyAcceptStray, Text: "give it up"})
+	status := answers["status"].(api.Status)
+	status.Workloads.Affected = []api.WorkloadStatus{*w}
+	status.Problems = []api.Problem{{Code: api.CodeWorkloadsDown, Severity: api.Critical, Incident: "pi3", Values: api.Values{Node: "pi3"}, Do: w.Do}}
+	answers["status"] = status
+	c := openChanging(t, answers, func(api.Order) api.Done { return api.Done{} })
+	c.See(patch)
+}
+
 func TestPageOffersTheChoiceAfterAFailover(t *testing.T) {
 	answers, _ := household()
 	photos, wiki := api.ServiceApp("photos", "photos"), api.NamespaceApp("wiki")

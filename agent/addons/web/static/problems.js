@@ -47,9 +47,10 @@ export function alternatives(remedies, {name, ...others}) {
   return ways?.every(Boolean) ? forRecord(ways.reduce((all, way) => `${all} ${or(way)}`), name) : '';
 }
 
-// waysOf is alternatives for a service.
+// waysOf is alternatives for a service. Only the agent can write the patch that returns it to its data.
 export const waysOf = (w, remedies = w.remedies) =>
-  alternatives(remedies, {node: w.values?.node, other: w.values?.other, name: w.values?.name, namespace: w.namespace, title: w.title});
+  alternatives(remedies, {node: w.values?.node, other: w.values?.other, name: w.values?.name, namespace: w.namespace, title: w.title,
+    command: w.do?.split('`')[1]});
 
 // advisesLost is for a problem or an application that waits. It is the default while no remedy is named.
 export const advisesLost = ({remedies}) => !remedies || remedies.split(' ').some(remedy => ['declare-lost', 'equip-and-lost', 'abandon-uncopied', 'restore-backup'].includes(remedy));
