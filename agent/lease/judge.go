@@ -79,8 +79,9 @@ func (a *Arbiter) judgeTermEnd(now Time, j *Judgement) {
 			j.Reason += ": " + a.release.why
 		}
 		justElected := a.termSince > 0 && now < a.termSince+a.timings.RenewInterval()*2
-		if justElected && len(a.reports) == 0 {
-			j.Over = false // this arbiter has to hear the candidates first
+		_, heardWanted := a.reports[a.release.to]
+		if justElected && (len(a.reports) == 0 || a.release.to != "" && !heardWanted) {
+			j.Over = false // this arbiter has to hear the candidates first, above all the one that the holder has chosen
 		}
 	case a.fence.switchedOff == a.fact.Holder:
 		j.Over = true
