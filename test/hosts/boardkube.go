@@ -33,17 +33,26 @@ func KineARM64(ctx context.Context, out io.Writer) ([]byte, error) {
 	return os.ReadFile(dir + "/kine.gz")
 }
 
+// forwarder takes the place of kube-apiserver on a board.
+const forwarder = `#!/bin/sh
+[ "$1" != --version ] || exec echo Kubernetes %[3]s
+exec socat TCP-LISTEN:%[1]d,fork,reuseaddr,nodelay TCP:%[2]s:%[1]d,nodelay
+`
+
 // InstallKube gives a running board the [Units], with the kine.gz on its boot partition. An emulated API server would
 // take minutes to start. So the board's unit only forwards its port to api, which serves the board's kine with the
 // identity of master.
 func (b *Board) InstallKube(ctx context.Context, api, master *Host) error {
-	const forwarder = "[Unit]\nAfter=kine.service\n[Service]\nExecStart=/usr/bin/socat TCP-LISTEN:%[1]d,fork,reuseaddr,nodelay TCP:%[2]s:%[1]d,nodelay\nSuccessExitStatus=143\n"
-	script := fmt.Sprintf("mkdir -p %s %s; gunzip </boot/firmware/kine.gz >%s; chmod 755 %[3]s; rm /boot/firmware/kine.gz\n",
-		path.Dir(kineProgram), path.Dir(Datastore), kineProgram)
-	for unit, text := range map[string]string{Units[0]: kineUnit + KineOnLAN, Units[1]: fmt.Sprintf(forwarder, APIPort, api.IP)} {
-		script += fmt.Sprintf("cat >/etc/systemd/system/%s <<'EOF'\n%sEOF\n", unit, text)
+	const program = "/usr/local/bin/kube-apiserver"
+	script := fmt.Sprintf("mkdir -p %s %s; gunzip </boot/firmware/kine.gz >%s; rm /boot/firmware/kine.gz\n", path.Dir(kineProgram), path.Dir(Datastore), kineProgram)
+	for file, text := range map[string]string{
+		"/etc/systemd/system/" + Units[0]: kineUnit + KineOnLAN,
+		"/etc/systemd/system/" + Units[1]: apiServerUnit + "[Service]\nType=exec\nSuccessExitStatus=143\n",
+		program:                           fmt.Sprintf(forwarder, APIPort, api.IP, APIVersion()),
+	} {
+		script += fmt.Sprintf("cat >%s <<'EOF'\n%sEOF\n", file, text)
 	}
-	if _, err := b.Script(ctx, script+"systemctl daemon-reload"); err != nil {
+	if _, err := b.Script(ctx, script+"chmod 755 "+kineProgram+" "+program+"; systemctl daemon-reload"); err != nil {
 		return err
 	}
 
