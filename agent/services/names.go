@@ -3,6 +3,7 @@ package services
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net/netip"
 	"os"
@@ -97,7 +98,7 @@ func (k *nameKeeper) save(entries []catalog.Entry) {
 // noteTaken reports a name that somebody has asked for, since whoever types it reaches the other device.
 func (k *nameKeeper) noteTaken(e catalog.Entry, labels []string) {
 	for _, label := range labels {
-		problem := catalog.Problem{Text: "another device on the LAN has the name " + label + ".local, and keeps it: choose another name, or rename that device"}
+		problem := catalog.Problem{Text: fmt.Sprintf("%q asks for %s.local, but another device or member has that name, and keeps it: choose another name, or rename that device", e.Name, label)}
 		if slices.Contains(e.Names, label) && !slices.Contains(k.problems, problem) {
 			k.problems = append(k.problems, problem)
 		}

@@ -64,6 +64,7 @@ func readable(key string) bool {
 
 // wishes holds what the annotations of a Service ask for.
 type wishes struct {
+	unclear      bool // relevo.dev/publish has an unknown value, which may be meant to opt out
 	never, asked bool
 	name         string
 	names        map[string]string // by port
@@ -127,7 +128,8 @@ func (w *wishes) readOurs(a map[string]string) {
 			case "false", "no":
 				w.never = true
 			default:
-				w.complain(key, `%q: "true" or "false" is allowed`, v)
+				w.asked, w.unclear = true, true
+				w.complain(key, `%q: "true" or "false" is allowed, and it is not announced meanwhile`, v)
 			}
 		case what == "name":
 			if n := cleanName(v); n == "" {

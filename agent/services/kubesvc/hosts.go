@@ -25,14 +25,19 @@ type holder struct {
 	title string
 }
 
-// giveHosts makes sure that a host label stands for one address only: the first offer that has it keeps it. The names
+// giveHosts makes sure that a host label stands for one address only: the oldest offer that has it keeps it. The names
 // that people have asked for come before the labels that relevo makes up.
 func (t *translation) giveHosts() {
 	holders := map[string]holder{t.place.VIPHost: {t.place.VIP, "the virtual IP"}}
+	var claimants []*wantedPort
 	for i := range t.ports {
-		if p := &t.ports[i]; p.ready {
-			p.offer.Names = slices.DeleteFunc(p.offer.Names, func(name string) bool { return !t.claimName(p, name, holders) })
+		if t.ports[i].ready {
+			claimants = append(claimants, &t.ports[i])
 		}
+	}
+	slices.SortStableFunc(claimants, func(a, b *wantedPort) int { return a.created.Compare(b.created) })
+	for _, p := range claimants {
+		p.offer.Names = slices.DeleteFunc(p.offer.Names, func(name string) bool { return !t.claimName(p, name, holders) })
 	}
 	for i := range t.ports {
 		o := &t.ports[i].offer
@@ -61,7 +66,11 @@ func (t *translation) claimName(p *wantedPort, name string, holders map[string]h
 	case slices.Contains(t.place.Members, name): // Also while that host is off: it would come back as NAME-2.local.
 		o.remark(name + ".local is the name of a host of this cluster, and leads to that host alone")
 	case taken && h.addr != addr:
-		o.remark(name + ".local belongs to " + h.title + ", which has another address")
+		why := name + ".local belongs to " + h.title + ", which has another address"
+		o.remark(why)
+		if !slices.Contains(t.problems, p.key()+": "+why) { // A Service may have several ports.
+			t.complain(p.key(), why)
+		}
 	default:
 		if !taken {
 			holders[name] = holder{addr, p.key()}

@@ -187,7 +187,8 @@ type translation struct {
 // it has no endpoints: names must not change with the endpoints of another Service.
 type wantedPort struct {
 	offer            Offer
-	namespace, owner string // of its Service or route
+	namespace, owner string    // of its Service or route
+	created          time.Time // of that object, or of the oldest route for its host
 	port             ServicePort
 	ready            bool
 }
@@ -229,6 +230,9 @@ func (t *translation) service(sv *Service, s Settings) {
 	for _, c := range w.complaints {
 		t.problem(sv, "%s", c)
 	}
+	if w.unclear {
+		return
+	}
 	if sv.Type == "ExternalName" || sv.Type == "ClusterIP" && len(sv.ExternalIPs) == 0 && len(w.targets) == 0 {
 		if w.asked {
 			t.problem(sv, "its type is %s: nothing outside the cluster reaches it; NodePort, LoadBalancer or externalIPs are needed", cmp.Or(sv.Type, "unknown"))
@@ -250,7 +254,7 @@ func (t *translation) service(sv *Service, s Settings) {
 		if complaint != "" {
 			t.problem(sv, "%s", complaint)
 		}
-		mine = append(mine, wantedPort{namespace: sv.Namespace, owner: sv.Name, port: port, offer: Offer{
+		mine = append(mine, wantedPort{namespace: sv.Namespace, owner: sv.Name, created: sv.Created, port: port, offer: Offer{
 			ID: sv.key() + "/" + port.key(), Name: w.nameOf(sv, port), Type: typ, Description: w.description, TXT: w.txtOf(port), Public: w.public,
 			Marked: w.marked, Withheld: w.withheld,
 		}})

@@ -72,7 +72,8 @@ type site struct {
 	Page
 	route  *Route
 	wishes wishes
-	first  bool // among the hosts of its route
+	first  bool      // among the hosts of its route
+	since  time.Time // when the oldest route for this host was created
 }
 
 // routes adds one page for each host name. Of several routes for a host the oldest one with TLS speaks for all, since
@@ -93,14 +94,21 @@ func (t *translation) routes(v View, s Settings) {
 		for _, c := range w.complaints {
 			t.complain(r.title(), c)
 		}
+		if w.unclear {
+			continue
+		}
 		r.attach(gateways)
 		pages := r.pagesFor(w)
 		if len(pages) == 0 && w.asked {
 			t.complain(r.title(), "it has no host name: give it one that ends in .local")
 		}
 		for _, page := range pages {
-			if other, ok := sites[page.Host]; !ok || other.isWorseThan(page, &r) {
-				sites[page.Host] = site{page, &r, w, page.Host == pages[0].Host}
+			other, known := sites[page.Host]
+			if !known {
+				other.since = r.Created
+			}
+			if !known || other.isWorseThan(page, &r) {
+				sites[page.Host] = site{page, &r, w, page.Host == pages[0].Host, other.since}
 			}
 		}
 	}
@@ -201,7 +209,7 @@ func (t *translation) site(s site) {
 		o.Names = []string{host}
 		t.locateSite(&o, s)
 	}
-	t.ports = append(t.ports, wantedPort{offer: o, namespace: r.Namespace, owner: r.Name, ready: true})
+	t.ports = append(t.ports, wantedPort{offer: o, namespace: r.Namespace, owner: r.Name, created: s.since, ready: true})
 }
 
 // whyNoName returns why a host name cannot be announced, or "".

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"relevo.dev/relevo/avahi"
 )
@@ -187,4 +188,28 @@ func FuzzRoutes(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestOldestObjectKeepsAName(t *testing.T) {
+	route := func(name string, created int64, tls bool) Route {
+		return Route{Kind: "Ingress", Namespace: "default", Name: name, Created: time.Unix(created, 0), Pages: []Page{{Host: "wiki.local", TLS: tls}}}
+	}
+	service := edited(t, `"relevo.dev/publish": "true"`, `"relevo.dev/host": "wiki"`)
+	service.Type, service.LoadBalancer = "LoadBalancer", balancer("", "192.168.1.200").LoadBalancer
+	for created, loser := range map[int64]string{1: "default/secure", 3: "default/web"} {
+		service.Created = time.Unix(created, 0)
+		v := view(service)
+		v.Routes = []Route{route("plain", 2, false), route("secure", 4, true)}
+		if _, problems := Translate(v, annotated, atVIP); len(problems) != 1 || !strings.HasPrefix(problems[0], loser+": wiki.local belongs to") {
+			t.Errorf("%s should lose the name: %q", loser, problems)
+		}
+	}
+}
+
+func TestMistypedOptOutAnnouncesNothing(t *testing.T) {
+	v := view(edited(t, `"relevo.dev/publish": "true"`, `"relevo.dev/publish": "flase"`))
+	v.Routes = []Route{convertIngress(decoded[apiIngress](t, object(`"relevo.dev/publish": "nope"`, `"rules": [{"host": "wiki.local"}]`, "")))}
+	if offers, problems := Translate(v, Settings{Mode: All}, atVIP); len(offers) != 0 || len(problems) != 2 {
+		t.Errorf("it offers %+v, and reports %q", offers, problems)
+	}
 }

@@ -42,7 +42,7 @@ func newServicesCommand(a *App) *cobra.Command {
 			"What other domains publish is listed, too.\n" +
 			"-o haproxy prints an HAProxy configuration for all HTTP services.",
 		Flags: func(cmd *cobra.Command) {
-			cmd.Flags().BoolVar(&browse, "browse", false, "list what any device announces on the LAN, as it is found")
+			cmd.Flags().BoolVar(&browse, "browse", false, "list what devices outside the cluster announce on the LAN, as it is found")
 			cmd.Flags().StringVar(&kind, "type", "", "list only this `type`, such as http or _http._tcp")
 			cmd.Flags().StringVar(&node, "node", "", "list only the services of this `host`")
 			addArgumentForFlag(cmd, "node", "NODE")
@@ -149,7 +149,7 @@ func showBrowsed(p *Printer, s api.Services, printed map[string]bool) {
 	case s.Backend == "off":
 		p.Text("mDNS is turned off: see mdns.backend in the configuration.")
 	case len(s.Services)+len(printed) == 0:
-		p.Text("No other host announces a service on this network.")
+		p.Text("No device outside this cluster announces a service on this network. `relevo services` lists those of the cluster.")
 	default:
 		showFound(p, s.Services, maps.Clone(printed))
 	}
