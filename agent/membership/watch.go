@@ -8,12 +8,16 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
+// startLimit ends systemd's wait for an agent that finds no other member. `systemctl restart` would hang until one
+// returns, and so would the units that follow multi-user.target.
+const startLimit = 30 * time.Second
+
 // watchMembers follows the gossip pool until ctx ends: it publishes this host's tags, reports
 // members that came or went, and runs the autopilot. It also tells systemd how this host is.
 func (m *Manager) watchMembers(ctx context.Context) error {
 	t := time.NewTicker(2 * time.Second)
 	defer t.Stop()
-	ready := false
+	var ready, started bool
 	for {
 		select {
 		case <-ctx.Done():
@@ -37,6 +41,9 @@ func (m *Manager) watchMembers(ctx context.Context) error {
 		if !ready && m.Ready() == nil {
 			ready = true
 			m.log.Info("this host is a member")
+		}
+		if !started && (ready || time.Since(m.cluster.Started) > startLimit) {
+			started = true
 			m.notify.Ready()
 		}
 		m.notify.Status(m.Line())

@@ -213,8 +213,7 @@ func checkBoardPowerCut(t *testing.T, b *board, token string) {
 	ok(t, b.PowerCut(stepContext(t)))
 	b.checkCard(token)
 	ok(t, b.Isolate(stepContext(t)))
-	// Not Boot: systemd waits for the agent, and the agent for the others.
-	ok(t, b.PowerOn(within(t, boardStep)))
+	ok(t, b.Boot(within(t, boardStep)))
 
 	if got := b.sh("cat /root/synced; cat /root/unsynced || true"); got != "kept" {
 		t.Fatalf("the control files have %q after the power cut, want only the synced one", got)

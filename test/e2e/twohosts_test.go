@@ -106,8 +106,8 @@ func TestTwoHosts(t *testing.T) {
 			n.waitPrints(t, "relevo doctor -o json || true", want)
 		}
 	}
-	// Gossip then knows of no other host. The start does not end before the agent has reached the voter.
-	n2.must(t, "systemctl stop relevo; systemctl start --no-block relevo")
+	// Gossip then knows of no other host. The start has to end all the same.
+	n2.must(t, "systemctl restart relevo")
 	n2.waitPrints(t, "relevo status -o json || true", "n1 is on, but a firewall blocks")
 	t.Log(n2.must(t, "relevo status || true; relevo doctor || true"))
 	setFirewall(strings.Replace(kubernetesOnly, "iif lo accept", "iif lo accept; tcp dport { 7947, 7946 } accept; udp dport 7946 accept", 1))
