@@ -99,7 +99,9 @@ func checkLastLines(t *testing.T, b *board) {
 
 // checkKillsByKswapd checks that a leak counts as the host's lack of memory, and a kill at a unit's limit does not.
 func checkKillsByKswapd(t *testing.T, b *board) {
-	const leak = " sh -c 'echo 1000 >/proc/self/oom_score_adj; exec tail /dev/zero'"
+	// Its end is slow, so that kswapd kills before an allocation stalls.
+	b.sh("echo '{ head -c 1400M /dev/zero; while head -c 2M /dev/zero; do sleep 0.1; done; } | choom -n 1000 tail' >/run/leak")
+	const leak = " sh /run/leak"
 	b.sh("echo y >/sys/kernel/mm/lru_gen/enabled; echo 1000 >/sys/kernel/mm/lru_gen/min_ttl_ms")
 	var wantHost float64
 	for i, limit := range []string{"50M", "infinity", "infinity", "infinity", "infinity"} {
