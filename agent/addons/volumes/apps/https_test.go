@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -51,12 +52,14 @@ type fakeHosts struct {
 	storage.Hosts
 	members  []gossip.Member
 	probeErr error
+	device   netip.Addr    // that has every name
 	ahead    time.Duration // of the cluster's clock
 }
 
 func (h *fakeHosts) Now() time.Time                                        { return time.Now().Add(h.ahead) }
 func (h *fakeHosts) KnownMembers() []gossip.Member                         { return h.members }
 func (*fakeHosts) Member(string) (gossip.Member, bool)                     { return gossip.Member{}, false }
+func (h *fakeHosts) ResolveLocal(context.Context, string) netip.Addr       { return h.device }
 func (h *fakeHosts) ProbeTCP(context.Context, string, time.Duration) error { return h.probeErr }
 
 func TestPlanOfAddress(t *testing.T) {
@@ -98,6 +101,8 @@ func TestPlanOfAddress(t *testing.T) {
 		"an update, controller down":   {classes: traefik, installed: secure, hosts: fakeHosts{probeErr: errors.New("refused")}, url: "https://gitea.local"},
 		"an update from an old folder": {classes: traefik, installed: secure, undeclared: true, says: "lacks `https: true`"},
 		"back":                         {installed: secure, spec: toPlain, url: "http://gitea.local:30081", says: "https://gitea.local stops working"},
+		"a device's name":              {classes: traefik, hosts: fakeHosts{device: netip.MustParseAddr("192.0.2.9")}, says: "already leads to 192.0.2.9"},
+		"its own name":                 {classes: traefik, installed: secure, hosts: fakeHosts{device: netip.MustParseAddr("192.0.2.9")}, url: "https://gitea.local"},
 		"the owner's name":             {classes: traefik, ingresses: owners, says: "the Ingress default/git"},
 		"the owner's name, plain":      {ingresses: owners, spec: toPlain, url: "http://gitea.local:30081"},
 		"the owner has added a route":  {classes: traefik, ingresses: owners, installed: secure, url: "https://gitea.local"},

@@ -211,6 +211,10 @@ func generatedLogins(source *folder.Folder, answers, before, given map[string]st
 func (d *draft) checkAddress(ctx context.Context, address plan.Address) error {
 	if _, member := d.Hosts.Member(address.Host); member {
 		d.Refuse("%s.local is the name of a host: choose another with --host", address.Host)
+	} else if d.Record.Removed || address.Host != d.Record.Release.Address.Host {
+		if at := d.Hosts.ResolveLocal(ctx, address.Host); at.IsValid() && at.String() != d.VIP {
+			d.Refuse("%s.local already leads to %v: choose another name with --host", address.Host, at)
+		}
 	}
 	var services kube.APIServiceList
 	err := d.Kube.Get(ctx, "/api/v1/services", &services)

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/avahi"
 )
 
 // Hosts is what the controller needs of relevo's cluster.
@@ -28,6 +30,7 @@ type Hosts interface {
 	IsGuest(name string) bool
 	WasRemoved(name string) bool
 	ProbeTCP(ctx context.Context, addr string, limit time.Duration) error
+	ResolveLocal(ctx context.Context, label string) netip.Addr // by mDNS; the zero Addr = nobody has answered
 	WarnOnce(what string, err error)
 
 	// Do and Ask run a step on a host. Ask gives up within seconds on one that does not respond.
@@ -81,6 +84,18 @@ type clusterHosts struct {
 
 // Self returns the name of this host.
 func (h clusterHosts) Self() string { return h.Config.Node }
+
+// ResolveLocal asks the LAN for a host label.
+func (h clusterHosts) ResolveLocal(ctx context.Context, label string) netip.Addr {
+	if h.Simulated {
+		return netip.Addr{}
+	}
+	addr, err := avahi.Resolve(ctx, *h.Addr.Load(), label)
+	if err != nil {
+		h.Log.Warn("cannot ask the LAN whether a name is free", "name", label+".local", "err", err)
+	}
+	return addr
+}
 
 // IsGuest reports whether a member is a read-only guest.
 func (h clusterHosts) IsGuest(name string) bool { return h.Port.Guest(name) }

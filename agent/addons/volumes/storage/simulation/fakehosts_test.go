@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"time"
 
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
@@ -15,11 +16,13 @@ import (
 
 // The world is the reconciler's [hosts].
 
-func (w *world) Self() string                                        { return w.master.name }
-func (*world) Now() time.Time                                        { return time.Now() }
-func (*world) IsVoter(name string) bool                              { return name != "n4" }
-func (*world) IsGuest(string) bool                                   { return false }
-func (w *world) WasRemoved(name string) bool                         { return w.machine(name).state == left }
+func (w *world) Self() string                                  { return w.master.name }
+func (*world) Now() time.Time                                  { return time.Now() }
+func (*world) IsVoter(name string) bool                        { return name != "n4" }
+func (*world) IsGuest(string) bool                             { return false }
+func (w *world) WasRemoved(name string) bool                   { return w.machine(name).state == left }
+func (*world) ResolveLocal(context.Context, string) netip.Addr { return netip.Addr{} }
+
 func (*world) ProbeTCP(context.Context, string, time.Duration) error { return nil }
 func (*world) WarnOnce(string, error)                                {}
 func (*world) CanFence(context.Context) bool                         { return false }
