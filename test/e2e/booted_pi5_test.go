@@ -130,7 +130,7 @@ func checkPulledStick(t *testing.T, b *board) {
 	for _, kind := range []string{"vfat", "exfat"} {
 		const stick = " /dev/vda3"
 		b.waitStatus("that it has a master", func(s api.Status) bool { return s.Master != nil && s.Master.HasWorkingAPI() })
-		t.Log(b.sh("mkfs." + kind + stick + "; mkdir -p /mnt; sync; mount -t " + kind + stick + " /mnt; relevo backup /mnt/backups 2>&1; echo lost >/mnt/unsynced"))
+		t.Log(b.sh("mkfs." + kind + stick + "; mkdir -p /mnt; sync; mount -t " + kind + stick + " /mnt; relevo backup /mnt/backups --no-start 2>&1; echo lost >/mnt/unsynced"))
 		const sums = "sha256sum /mnt/backups/relevo-* /mnt/backups/.relevo-*"
 		before := b.sh(sums)
 		ok(t, b.PowerCut(stepContext(t)))
