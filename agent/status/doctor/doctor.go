@@ -4,6 +4,7 @@ package doctor
 import (
 	"context"
 	"errors"
+	"iter"
 	"slices"
 	"time"
 
@@ -43,47 +44,59 @@ func needsRoot(check string, denied error) api.Finding {
 	return api.Finding{Check: check, Result: api.FindingUnknown, What: denied.Error(), Do: "run `relevo doctor` as root"}
 }
 
-// Examine runs every check. c is the client of an agent, which adds what the other members find; nil = none.
-// When ctx ends it returns the findings so far.
+// Examine returns all of [Findings] at once.
 func Examine(ctx context.Context, cfg *config.Config, c *api.Client) []api.Finding {
-	return collect(ctx, func(report func(...api.Finding)) { runChecks(ctx, cfg, c, report) })
+	return slices.Collect(Findings(ctx, cfg, c))
 }
 
-// collect returns what checks reports until ctx ends, and then abandons checks: a system call on a disk that hangs
+// Findings runs every check, and yields each finding as soon as it is known. c is the client of an agent, which adds
+// what the other members find; nil = none. When ctx ends, a last finding stands for the remaining checks.
+func Findings(ctx context.Context, cfg *config.Config, c *api.Client) iter.Seq[api.Finding] {
+	return stream(ctx, func(ctx context.Context, report func(...api.Finding)) { runChecks(ctx, cfg, c, report) })
+}
+
+// stream yields what checks reports until ctx ends, and then abandons checks: a system call on a disk that hangs
 // ignores ctx. Later findings would be false, since a check cannot tell its lack of time from a missing program.
-func collect(ctx context.Context, checks func(report func(...api.Finding))) (findings []api.Finding) {
-	reports := make(chan []api.Finding)
-	go func() {
-		defer close(reports)
-		checks(func(more ...api.Finding) {
+func stream(ctx context.Context, checks func(ctx context.Context, report func(...api.Finding))) iter.Seq[api.Finding] {
+	return func(yield func(api.Finding) bool) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		reports := make(chan []api.Finding)
+		go func() {
+			defer close(reports)
+			checks(ctx, func(more ...api.Finding) {
+				select {
+				case reports <- more:
+				case <-ctx.Done():
+				}
+			})
+		}()
+		lastCheck := ""
+		for running := true; running; {
+			var more []api.Finding
 			select {
-			case reports <- more:
+			case more, running = <-reports:
 			case <-ctx.Done():
 			}
-		})
-	}()
-	for {
-		var more []api.Finding
-		var running bool
-		select {
-		case more, running = <-reports:
-		case <-ctx.Done():
+			if ctx.Err() != nil {
+				yield(unfinished(lastCheck))
+				return
+			}
+			for _, f := range more {
+				if !yield(f) {
+					return
+				}
+				lastCheck = f.Check
+			}
 		}
-		if ctx.Err() != nil {
-			return append(findings, unfinished(findings))
-		}
-		if !running {
-			return findings
-		}
-		findings = append(findings, more...)
 	}
 }
 
-// unfinished returns the finding that stands for the checks after those that have ended.
-func unfinished(ended []api.Finding) api.Finding {
+// unfinished returns the finding that stands for the checks after the last one that has ended; "" = none has.
+func unfinished(lastCheck string) api.Finding {
 	which := "the first check"
-	if len(ended) > 0 {
-		which = "the check after `" + ended[len(ended)-1].Check + "`"
+	if lastCheck != "" {
+		which = "the check after `" + lastCheck + "`"
 	}
 	return api.Finding{
 		Check:  "other checks",

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -20,11 +21,11 @@ func TestCheckThatHangs(t *testing.T) {
 				if endsWithContext {
 					release = ctx.Done()
 				}
-				got := collect(ctx, func(report func(...api.Finding)) {
+				got := slices.Collect(stream(ctx, func(_ context.Context, report func(...api.Finding)) {
 					report(api.Finding{Check: "card"})
 					<-release
 					report(api.Finding{Check: "clock"})
-				})
+				}))
 				if len(got) != 2 || got[0].Check != "card" || got[1].Result != api.FindingWrong || !strings.Contains(got[1].What, "after `card`") {
 					t.Errorf("got %+v, want the card's finding and one for the rest", got)
 				}
@@ -34,11 +35,26 @@ func TestCheckThatHangs(t *testing.T) {
 }
 
 func TestChecksThatEnd(t *testing.T) {
-	got := collect(t.Context(), func(report func(...api.Finding)) {
+	got := slices.Collect(stream(t.Context(), func(_ context.Context, report func(...api.Finding)) {
 		report()
 		report(api.Finding{Check: "card"}, api.Finding{Check: "clock"})
-	})
+	}))
 	if len(got) != 2 || got[0].Check != "card" || got[1].Check != "clock" {
 		t.Errorf("got %+v, want the two findings", got)
 	}
+}
+
+func TestFindingComesBeforeTheNextCheckEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		seen := make(chan struct{})
+		for f := range stream(t.Context(), func(_ context.Context, report func(...api.Finding)) {
+			report(api.Finding{Check: "card"})
+			<-seen
+			report(api.Finding{Check: "clock"})
+		}) {
+			if f.Check == "card" {
+				close(seen)
+			}
+		}
+	})
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -44,23 +46,37 @@ func newDoctorCommand(a *App) *cobra.Command {
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), doctorTimeout)
 		defer cancel()
-		var findings []api.Finding
+		var known []api.Finding
 		c, err := a.Client()
 		if err != nil {
-			findings = []api.Finding{{Check: "agent", Result: api.FindingUnknown, What: err.Error(),
+			known = []api.Finding{{Check: "agent", Result: api.FindingUnknown, What: err.Error(),
 				Do: "correct --context, or leave it out to ask the agent of this host"}}
 		} else {
 			defer c.Close()
 		}
-		findings = append(findings, doctor.Examine(ctx, cfg, c)...)
-		for _, f := range findings {
+		return a.printFindings(format, slices.Values(known), doctor.Findings(ctx, cfg, c))
+	}
+	return cmd
+}
+
+// printFindings prints each finding as it arrives, or all as one document at the end, and sets the exit code.
+func (a *App) printFindings(format Format, sources ...iter.Seq[api.Finding]) error {
+	var all []api.Finding
+	for _, findings := range sources {
+		for f := range findings {
+			all = append(all, f)
 			if f.Result == api.FindingWrong {
 				a.Code = ExitDegraded
 			}
+			if format != FormatTable {
+				continue
+			}
+			if err := a.Print(format, nil, func(p *Printer) { showFindings(p, []api.Finding{f}) }); err != nil {
+				return err
+			}
 		}
-		return a.Print(format, findings, func(p *Printer) { showFindings(p, findings) })
 	}
-	return cmd
+	return a.Print(format, all, func(*Printer) {})
 }
 
 // showFindings writes each finding as a line with its result, check and text, and its advice on the next line.
