@@ -8,6 +8,7 @@ import (
 	"path"
 	"strings"
 	"testing"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 )
@@ -85,5 +86,16 @@ func TestWorkloads(t *testing.T) {
 	const want = "map[DaemonSet x/o:{1 0 [] } Pod x/f:{1 1 [f] } ReplicaSet x/o:{3 2 [a] } StatefulSet x/o:{3 0 [] }]"
 	if got := fmt.Sprint(state.Workloads); got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestCordonedSince(t *testing.T) {
+	for cordoned, want := range map[bool]time.Time{true: time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC), false: {}} {
+		node, err := Unmarshal[APINode](fmt.Appendf(nil, `{"spec": {"unschedulable": %t, "taints": [
+			{"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule", "timeAdded": "2027-01-02T03:04:05Z"},
+			{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute", "timeAdded": "2027-01-03T00:00:00Z"}]}}`, cordoned))
+		if got := node.summary().CordonedSince; err != nil || !got.Equal(want) {
+			t.Errorf("cordoned %t: got %v (%v), want %v", cordoned, got, err, want)
+		}
 	}
 }

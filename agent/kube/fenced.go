@@ -63,7 +63,7 @@ func (n *APINode) fencePatch(host string) map[string]any {
 	}
 	notes[LostMaster] = "silent, since its lease was revoked"
 	notes[taintedBy] = byFence
-	raw, _ := json.Marshal(taint{outOfService, "nodeshutdown", "NoExecute"}) // of strings: it cannot fail
+	raw, _ := json.Marshal(taint{Key: outOfService, Value: "nodeshutdown", Effect: "NoExecute"}) // of strings: it cannot fail
 	return map[string]any{
 		"metadata": map[string]any{"labels": map[string]any{LostMaster: host}, "annotations": notes},
 		"spec":     map[string]any{"taints": append(n.taintsWithout(outOfService), raw)},

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 const nodesPath = CoreV1 + "/nodes"
@@ -28,9 +29,10 @@ var serverRoles = []string{"node-role.kubernetes.io/control-plane", "node-role.k
 
 // taint is a taint as a Node has it.
 type taint struct {
-	Key    string `json:"key"`
-	Value  string `json:"value,omitempty"`
-	Effect string `json:"effect"`
+	Key    string    `json:"key"`
+	Value  string    `json:"value,omitempty"`
+	Effect string    `json:"effect"`
+	Added  time.Time `json:"timeAdded,omitzero"`
 }
 
 // taintsWithout returns the taints of a Node without those that have key.
@@ -83,7 +85,7 @@ func (c *Client) MarkLost(ctx context.Context, name, host, why string, off bool)
 		patch := map[string]any{"metadata": map[string]any{"labels": map[string]any{LostMaster: host}, "annotations": notes}}
 		if off {
 			notes[taintedBy] = "true"
-			raw, _ := json.Marshal(taint{outOfService, "nodeshutdown", "NoExecute"}) // of strings: it cannot fail
+			raw, _ := json.Marshal(taint{Key: outOfService, Value: "nodeshutdown", Effect: "NoExecute"}) // of strings: it cannot fail
 			patch["spec"] = map[string]any{"taints": append(n.taintsWithout(outOfService), raw)}
 		}
 		return patch

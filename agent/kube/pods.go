@@ -128,6 +128,7 @@ type Node struct {
 	Memory                      string // that pods may request
 	Closed                      string // why it takes no new pod; "" = it does
 	Cordoned                    bool
+	CordonedSince               time.Time // zero = it is not, or Kubernetes has not noticed yet
 	InMaintenance               bool      // that cordon is relevo's
 	NotReady                    string    // why; "" = it is Ready, or has no such condition yet
 	Unheard                     bool      // its kubelet has been silent for a while
@@ -139,13 +140,16 @@ type Node struct {
 	Pressure                    string    // what its kubelet is so short of that it evicts pods, such as "disk space"
 }
 
+// taintCordoned is what the controller manager adds to a cordoned Node, with the time.
+const taintCordoned = "node.kubernetes.io/unschedulable"
+
 // closedBy explains the taints that nobody sets by hand.
 var closedBy = map[string]string{
 	taintDiskFailed:                      "its disk has failed: `relevo status` has the steps to replace it",
 	outOfService:                         "it still counts as off: try again a minute after it is back",
 	"node.kubernetes.io/unreachable":     "its kubelet is silent: try again when `kubectl get nodes` calls it Ready",
 	"node.kubernetes.io/not-ready":       "its kubelet is not ready: try again when `kubectl get nodes` calls it Ready",
-	"node.kubernetes.io/unschedulable":   "it is cordoned: `kubectl uncordon` takes that back",
+	taintCordoned:                        "it is cordoned: `kubectl uncordon` takes that back",
 	"node.kubernetes.io/disk-pressure":   "its kubelet finds its disk too full for another pod: make room there",
 	"node.kubernetes.io/memory-pressure": "its kubelet finds too little memory for another pod",
 }
@@ -216,6 +220,9 @@ func (n *APINode) summary() Node {
 		if t.Key == outOfService {
 			s.FenceTaint = n.Annotations[taintedBy] == byFence
 			s.Off = !s.FenceTaint
+		}
+		if t.Key == taintCordoned && s.Cordoned {
+			s.CordonedSince = t.Added
 		}
 		s.Pressure = cmp.Or(s.Pressure, shortages[t.Key])
 		if t.Effect != "PreferNoSchedule" {

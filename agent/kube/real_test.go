@@ -4,6 +4,8 @@ package kube
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"testing"
 	"time"
 
@@ -20,6 +22,7 @@ func TestReal(t *testing.T) {
 	t.Run("Takeover", func(t *testing.T) { realTakeover(t, &realAPI{t, server}) })
 	t.Run("Unreachable", func(t *testing.T) { realUnreachable(t, &realAPI{t, server}) })
 	t.Run("Webhook", func(t *testing.T) { realWebhook(t, &realAPI{t, server}) })
+	t.Run("Cordon", func(t *testing.T) { realCordon(t, &realAPI{t, server}) }) // Last, since its controller stays.
 }
 
 // realAPI is the API server, for one test.
@@ -68,4 +71,21 @@ func realCanary(t *testing.T, r *realAPI) {
 	if _, err := r.client("wrong", "").Canary(ctx, "n1", 9); !Inconclusive(err) {
 		t.Errorf("the canary with a wrong token: %v", err)
 	}
+}
+
+// realCordon checks that Kubernetes dates a cordon, which its API does not promise.
+func realCordon(t *testing.T, r *realAPI) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	c := r.admin("")
+	r.StartControllers("nodelifecycle")
+	ok(t, c.Create(ctx, nodesPath, json.RawMessage(`{"metadata": {"name": "cordoned"}}`), nil))
+	ok(t, c.setCordon(ctx, "cordoned", nil, true))
+	ok(t, hosts.Until(ctx, "the time of the cordon", func(ctx context.Context) error {
+		var node APINode
+		if err := c.Read(ctx, nodesPath+"/cordoned", &node); err != nil || node.summary().CordonedSince.IsZero() {
+			return fmt.Errorf("the taints are %s (%v)", node.Spec.Taints, err)
+		}
+		return nil
+	}))
 }

@@ -5,10 +5,12 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"strings"
 	"sync"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 )
@@ -19,12 +21,31 @@ const answerLife = 10 * time.Second
 // anyNewRecord stands in for every record of which a host has nothing, since its answer is the same for all of them.
 var anyNewRecord = api.NamespaceApp("relevo-survey")
 
-// Batch lets the plans of one command share what the hosts have answered. The zero value is ready to use.
+// Batch lets the plans of one command share what the hosts have answered, and their choices of second hosts.
+// The zero value is ready to use.
 type Batch struct {
 	readsLoads sync.Once
 
-	mu      sync.Mutex
-	answers map[string]hostAnswer // by host and question
+	mu       sync.Mutex
+	answers  map[string]hostAnswer      // by host and question
+	assigned map[string]plan.Assignment // by record
+}
+
+// assign notes the second host that a plan has chosen.
+func (b *Batch) assign(record string, to plan.Assignment) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.assigned == nil {
+		b.assigned = map[string]plan.Assignment{}
+	}
+	b.assigned[record] = to
+}
+
+// assignments returns the second hosts that the plans have chosen so far, by record.
+func (b *Batch) assignments() map[string]plan.Assignment {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return maps.Clone(b.assigned)
 }
 
 type hostAnswer struct {

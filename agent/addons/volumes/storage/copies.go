@@ -158,7 +158,10 @@ func (t *Task) makeScheduledCopy(ctx context.Context) error {
 	if mayReplace && isDataDiskError(err, t.Record.CopyTarget.Host) && t.replaceCopyTarget(ctx) == nil {
 		return t.copyTo(ctx, t.Record.CopyTarget)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return t.leaveLongCordon(ctx)
 }
 
 // noteRetireFailure logs that stale data could not be retired, and puts the next attempt off so that copies go on.
@@ -215,11 +218,10 @@ func LacksNode(ctx context.Context, client Kubernetes, place plan.Place) bool {
 
 // replaceCopyTarget surveys the hosts, and makes the best one the record's copy target.
 func (t *Task) replaceCopyTarget(ctx context.Context) error {
-	hosts, err := t.controller.survey(ctx, t.Record, steps.Args{})
+	target, why, err := t.chooseCopyTarget(ctx)
 	if err != nil {
 		return err
 	}
-	target, why := plan.ChooseCopyTarget(hosts, t.Record.Need(), anyHost, t.Record.Primary.Host)
 	if target.Host == "" {
 		return errors.New("no other host can take its copies: " + strings.Join(why, "; "))
 	}

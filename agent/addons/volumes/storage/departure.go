@@ -230,7 +230,7 @@ func (c *Controller) checkDeparture(ctx context.Context, record *plan.Record, to
 		return obstacleError{Why: to.Host + ": " + err.Error()}
 	case host.DiskProblem != "":
 		return obstacleError{Why: to.Host + ": " + host.DiskProblem}
-	case !host.Staged && host.Room < roomToStart(host, record.Need().Size):
+	case !host.Staged && host.Room < host.RoomToStart(record.Need().Size):
 		return obstacleError{Why: to.Host + " has no room for the data beside its copies"}
 	}
 	return nil

@@ -53,9 +53,10 @@ type Draft struct {
 	stored     *Stored
 	workload   Workload
 	source     plan.Source
-	onward     plan.Place // see [plan.Work.Onward]
-	notice     string     // a warning that the record keeps, since nobody reads the plan of an automatic request
-	cancels    bool       // it ends the work that is under way
+	onward     plan.Place      // see [plan.Work.Onward]
+	notice     string          // a warning that the record keeps, since nobody reads the plan of an automatic request
+	assigned   plan.Assignment // the second host, if this request has chosen one
+	cancels    bool            // it ends the work that is under way
 }
 
 // operation describes the verb of the request.
@@ -186,6 +187,9 @@ func (c *Controller) planAndBegin(ctx context.Context, request Request) (api.App
 		err = ErrPlanChanged
 	case !d.NothingToDo:
 		err = d.begin(ctx)
+	}
+	if err == nil && !d.Refused() && d.assigned.Host != "" {
+		d.Request.Batch.assign(request.To, d.assigned)
 	}
 	return d.Plan, err
 }

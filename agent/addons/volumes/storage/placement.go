@@ -141,7 +141,7 @@ func (d *Draft) acceptLoss() {
 func (d *Draft) PlanCopyTarget(hosts []plan.HostInfo, need plan.Need, primary plan.Place, named string) {
 	record := d.Record
 	if named != "" || record.CopyTarget.Host == "" {
-		target, why := plan.ChooseCopyTarget(hosts, need, named, primary.Host)
+		target, why := d.chooseCopyTarget(hosts, need, named, primary.Host)
 		switch {
 		case target.Host == "" && (named != "" || d.Request.Verb == api.VerbAppCopy):
 			// No host fits, and the operator has asked for this host or for a copy. Adding obstacles refuses the
@@ -163,7 +163,7 @@ func (d *Draft) PlanCopyTarget(hosts []plan.HostInfo, need plan.Need, primary pl
 			d.Warn("on " + host.Host + ", " + host.Caveat)
 		}
 		isCopyTarget := host.Host == record.CopyTarget.Host && host.Host != primary.Host
-		if isCopyTarget && host.Unavailable == "" && host.Room < roomToStart(host, need.Size) {
+		if isCopyTarget && host.Unavailable == "" && host.Room < host.RoomToStart(need.Size) {
 			d.Warn(fmt.Sprintf("%s has room for %d MB before its disk is too full for Kubernetes: too little to start there beside older copies",
 				host.Host, max(0, host.Room)>>20))
 		}
@@ -287,15 +287,6 @@ func guessNodeName(member gossip.Member, nodes []kube.Node) string {
 		}
 	}
 	return ""
-}
-
-// roomToStart returns the free bytes that a host needs to hold data of the given size twice: as a copy and as the live
-// data. The size of the host's existing copy is deducted.
-func roomToStart(host plan.HostInfo, size int64) int64 {
-	if host.Newest == nil {
-		return 2 * size
-	}
-	return 2*size - min(size, host.Newest.Size)
 }
 
 const notANode = "it is not a Kubernetes Node; with k3s, `sudo relevo deploy k3s` makes it one"

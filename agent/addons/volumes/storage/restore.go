@@ -212,7 +212,7 @@ func (d *Draft) planInPlace(host *plan.HostInfo, hasOlder bool, command string) 
 // lacks room for both or the operator has given --in-place. It may refuse the request; see planInPlace.
 func (d *Draft) checkRoomForMove(hosts []plan.HostInfo, size int64) {
 	host := &hosts[slices.IndexFunc(hosts, func(host plan.HostInfo) bool { return host.Host == d.Target.Host })]
-	if roomToStart(*host, size) > host.Room || (d.Request.App.InPlace != nil && *d.Request.App.InPlace) {
+	if host.RoomToStart(size) > host.Room || (d.Request.App.InPlace != nil && *d.Request.App.InPlace) {
 		hasOlderCopies := host.Newest != nil // The move adds a copy, so any present one will be older.
 		d.planInPlace(host, hasOlderCopies, api.AppCommand("move", d.Record.Name, "--to", host.Host, flagInPlace))
 	}

@@ -330,12 +330,8 @@ func (t *Task) seekBetterTarget(ctx context.Context) bool {
 		return false
 	}
 	t.worker.targetSoughtAt = time.Now()
-	hosts, err := t.controller.survey(ctx, record, steps.Args{})
-	if err != nil {
-		return false
-	}
-	target, why := plan.ChooseCopyTarget(hosts, record.Need(), anyHost, record.Primary.Host)
-	if why != nil || target.Host == record.CopyTarget.Host {
+	target, why, err := t.chooseCopyTarget(ctx)
+	if err != nil || why != nil || target.Host == record.CopyTarget.Host {
 		return false
 	}
 	t.Warn("its copies now go to " + target.Host + ", since its pods could not start on " + record.CopyTarget.Host)

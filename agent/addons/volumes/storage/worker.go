@@ -35,6 +35,7 @@ type worker struct {
 
 	prefetchedAt   time.Time // see [Task.beginPrefetch]
 	targetSoughtAt time.Time // see [Task.seekBetterTarget]
+	leftCordonAt   time.Time // see [Task.leaveLongCordon]
 	returnBeganAt  time.Time // see [Task.followUnusedCopy]
 	useCheckedAt   time.Time // see [Task.useCheckDue]
 	parkedSince    time.Time // see [Task.untilOverdue]
@@ -76,6 +77,7 @@ type workerState struct {
 	revision        steps.Revision // of record
 	guard           guardReport
 	target          targetReport
+	chosenTarget    string    // the copy target that this pass has chosen, and record lacks
 	failoverBeganAt time.Time // when an automatic failover last began
 	copies          copyReport
 	noRoomToStage   bool // the second host has no room to prepare a failover
@@ -229,6 +231,7 @@ func (c *Controller) reconcile(ctx context.Context, w *worker) (time.Duration, e
 	// No host that answers has a newer record, so other goroutines may rely on this one.
 	c.updateState(w, func(state *workerState) {
 		state.record = stored.Clone()
+		state.chosenTarget = ""
 		if state.revision != stored.stamp.Revision || !state.verified {
 			state.revisedAt = time.Now()
 			wait.Wake(c.recordLoaded) // watchHosts looks at all records then

@@ -21,6 +21,9 @@ type HostInfo struct {
 	Architecture      string
 	UnrequestedMemory int64 // the memory that pods may still request
 	Master            bool
+
+	assigned int   // how many other workloads have it as their second host; see [Assign]
+	unsent   int64 // the bytes of their copies that have yet to arrive
 }
 
 // Need is what an application needs of a host.
@@ -57,6 +60,11 @@ func (h HostInfo) WhyUnfit(n Need) string {
 // with a copy, then any host but the master, so that a single failure does not hit both the workload and the control
 // plane. Ties go to the host with the most unrequested memory.
 func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why []string) {
+	return choose(hosts, need, named, except, betterForPods)
+}
+
+// choose returns the first of the fitting hosts in an order.
+func choose(hosts []HostInfo, need Need, named, except string, order func(a, b HostInfo) int) (_ Place, why []string) {
 	if named != "" && !slices.ContainsFunc(hosts, func(host HostInfo) bool { return host.Host == named }) {
 		return Place{}, []string{fmt.Sprintf("%.70s is not a member: `relevo members` lists them", named)}
 	}
@@ -76,14 +84,27 @@ func ChooseHost(hosts []HostInfo, need Need, named, except string) (_ Place, why
 	if len(hosts) == 0 {
 		return Place{}, why
 	}
-	best := slices.MinFunc(hosts, func(a, b HostInfo) int {
-		return cmp.Or(
-			cmp.Compare(a.rank(), b.rank()),
-			cmp.Compare(b.UnrequestedMemory, a.UnrequestedMemory),
-			cmp.Compare(a.Host, b.Host),
-		)
-	})
-	return best.Place, nil
+	return slices.MinFunc(hosts, order).Place, nil
+}
+
+// betterForPods is the order of [ChooseHost].
+func betterForPods(a, b HostInfo) int {
+	return cmp.Or(
+		cmp.Compare(a.rank(), b.rank()),
+		falseFirst(a.Master && a.rank() == rankEmpty, b.Master && b.rank() == rankEmpty),
+		cmp.Compare(b.UnrequestedMemory, a.UnrequestedMemory),
+		cmp.Compare(a.Host, b.Host),
+	)
+}
+
+func falseFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case b:
+		return -1
+	}
+	return 1
 }
 
 // ChooseEquippedHost returns a host other than the primary that has all that the pods need, or the zero Place.
@@ -93,25 +114,26 @@ func (r *Record) ChooseEquippedHost(hosts []HostInfo) Place {
 	return place
 }
 
+// rankEmpty is the rank of a host that has nothing of a workload.
+const rankEmpty = 2
+
 // rank orders the hosts that fit a workload. The lowest is preferred.
 func (h HostInfo) rank() int {
 	switch {
 	case h.Lacks != "": // It may still be named: the owner can plug a device in afterwards.
-		return 4
+		return 3
 	case h.HasData:
 		return 0
 	case h.Newest != nil: // It has a copy.
 		return 1
-	case !h.Master:
-		return 2
 	}
-	return 3
+	return rankEmpty
 }
 
-// ChooseCopyTarget is [ChooseHost] for the copies. If no host could run the pods, it accepts one that can only store
-// the data, and then returns both that host and the reason.
+// ChooseCopyTarget is [ChooseHost] for the copies, which it spreads by number and room. If no host could run the pods,
+// it accepts one that can only store the data, and then returns both that host and the reason.
 func ChooseCopyTarget(hosts []HostInfo, need Need, named, except string) (Place, []string) {
-	target, why := ChooseHost(hosts, need, named, except)
+	target, why := choose(hosts, need, named, except, need.betterForCopies)
 	if why != nil {
 		unpinned := slices.Clone(hosts)
 		for i := range unpinned {
@@ -119,7 +141,7 @@ func ChooseCopyTarget(hosts []HostInfo, need Need, named, except string) (Place,
 		}
 		withoutMemory := need
 		withoutMemory.Memory = 0
-		target, why = ChooseHost(unpinned, withoutMemory, named, except)
+		target, why = choose(unpinned, withoutMemory, named, except, need.betterForCopies)
 	}
 	if why != nil {
 		return target, why

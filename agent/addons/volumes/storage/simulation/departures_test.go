@@ -26,10 +26,15 @@ func (k fakeKube) CheckEviction(ctx context.Context, _, _ string) error {
 	})
 }
 
+func (h *machine) cordon() {
+	h.cordoned = true
+	h.cordonedSince = time.Now()
+}
+
 // drain does what kubectl and kured do: it cordons a host, evicts the pod, and returns when that is gone.
 func (o *operator) drain(h *machine) {
 	o.tell("%s is drained", h.name)
-	h.cordoned = true
+	h.cordon()
 	o.Pod.Deleting = true
 	for o.Pod != nil && o.Pod.Node == h.name && !o.isCut {
 		wait.Wake(o.podsChanged)

@@ -67,6 +67,13 @@ func (w *world) call(ctx context.Context, patience time.Duration, host, name str
 	if h := w.machine(host); name == steps.Store && (h.storeFails || h.storeDelay > 0 && !wait.For(ctx, h.storeDelay)) {
 		return errors.New("input/output error")
 	}
+	if h := w.machine(host); name == steps.Keep && h.refusesCopies {
+		h.refusedCopies++
+		return errors.New("no space left on device")
+	}
+	if delay := w.machine(host).keepDelay; name == steps.Keep && delay > 0 && !wait.For(ctx, delay) {
+		return ctx.Err()
+	}
 	if name == hostfence.Prepare {
 		w.machine(host).whole.prepared = true
 		return nil

@@ -318,6 +318,7 @@ func (w *world) node(name string) kube.Node {
 	n.InMaintenance = n.Cordoned && w.machine(name).inMaintenance
 	if n.Cordoned {
 		n.Closed = "it is cordoned"
+		n.CordonedSince = w.machine(name).cordonedSince
 	}
 	if w.machine(name).full {
 		n.Pressure = "disk space"

@@ -65,7 +65,8 @@ type machine struct {
 	noImage         bool // it cannot pull the image
 	full            bool // its kubelet evicts pods
 	cordoned        bool
-	inMaintenance   bool // that cordon is relevo's
+	cordonedSince   time.Time // as its taint has it
+	inMaintenance   bool      // that cordon is relevo's
 	boots           int
 	mounts          int  // of its data disk
 	tight           bool // its disk has no room for the data beside a copy
@@ -79,9 +80,12 @@ type machine struct {
 	reachesVoters bool                      // although gossip finds it cut off
 	storeDelay    time.Duration             // how long its disk takes to save a record
 	storeFails    bool
-	unseen        bool // it has not booted after a blackout
-	kubeletBoot   int  // as its kubelet last reported it
-	diskHangs     bool // no step ends
+	refusesCopies bool // it fails to keep one
+	refusedCopies int
+	keepDelay     time.Duration // how long it takes to keep a copy
+	unseen        bool          // it has not booted after a blackout
+	kubeletBoot   int           // as its kubelet last reported it
+	diskHangs     bool          // no step ends
 	tags          map[string]string
 	machineFence
 }
