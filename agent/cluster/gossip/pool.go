@@ -11,7 +11,6 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -84,8 +83,7 @@ type Pool struct {
 	conflicts *conflicts
 	ring      *memberlist.Keyring
 
-	leaving   sync.WaitGroup // calls of Serf's Leave; Run waits for them
-	sendsTags atomic.Bool    // Serf waits for the broadcast of new tags
+	leaving sync.WaitGroup // calls of Serf's Leave; Run waits for them
 
 	mu       sync.Mutex
 	serf     *serf.Serf // of the newest session; nil before the first
@@ -162,8 +160,9 @@ func (p *Pool) settings(advertise string, events chan<- serf.Event) (*serf.Confi
 	ml.Keyring = p.ring
 	ml.EnableCompression = false // it allocates 64 KiB for each packet; members read both forms
 	ml.GossipInterval = 500 * time.Millisecond
-	// Each member passes a change on four times. In one round those packets go to four different members.
-	ml.GossipNodes = 4
+	// Each member passes a change on six times, and twelve times from ten members on. In one round those packets go to
+	// different members. With memberlist's four, up to 3 % of the changes miss somebody. At rest no round sends anything.
+	ml.RetransmitMult, ml.GossipNodes = 6, 6
 	ml.ProbeInterval, ml.ProbeTimeout = 2*time.Second, time.Second
 	ml.SuspicionMult = 3 // with slower probes that gives 6 s to object; the LAN profile has 4 s
 	ml.PushPullInterval = time.Minute
@@ -182,7 +181,7 @@ func (p *Pool) settings(advertise string, events chan<- serf.Event) (*serf.Confi
 	c.EnableNameConflictResolution = false         // see the package comment
 	c.ReconnectTimeout = 10 * 365 * 24 * time.Hour // never give up a failed member
 	c.TombstoneTimeout = 24 * time.Hour
-	c.BroadcastTimeout = 2 * time.Second
+	c.BroadcastTimeout = 2 * ml.GossipInterval // after that, a small pool only repeats itself
 	c.LeavePropagateDelay = time.Second
 	c.MsgpackUseNewTimeFormat = true
 	return c, nil
@@ -381,7 +380,7 @@ func (p *Pool) Leave(ctx context.Context) error {
 	p.left = true
 	s, running := p.serf, p.running
 	if running {
-		p.leaving.Go(func() { done <- s.Leave() }) // takes at most 5 s, see settings
+		p.leaving.Go(func() { done <- s.Leave() }) // takes at most 3 s, see settings
 	}
 	p.mu.Unlock()
 	if !running {
@@ -405,8 +404,6 @@ func (p *Pool) Remove(node string) error {
 	if s == nil {
 		return errors.New("this host is not in the pool")
 	}
-	if err := s.RemoveFailedNode(node); err != nil {
-		return fmt.Errorf("remove %s from the pool: %w", node, err)
-	}
+	_ = s.RemoveFailedNode(node) // It fails only if the broadcast outlasts its timeout, and that goes on.
 	return nil
 }

@@ -135,10 +135,6 @@ func (p *Pool) runSession(ctx context.Context, advertise string) (next string, e
 		p.mu.Lock()
 		p.running = false
 		p.mu.Unlock()
-		if p.sendsTags.Load() {
-			// sendTags would wait seconds for a broadcast that nobody sends any more. A newer one ends that.
-			_ = s.Memberlist().UpdateNode(time.Nanosecond)
-		}
 		p.leaving.Wait() // Serf does not support Leave and Shutdown at the same time
 		if err := s.Shutdown(); err != nil {
 			p.log.Debug("end of the gossip", "err", err)
@@ -214,7 +210,7 @@ func (p *Pool) memberEvent(me serf.MemberEvent) {
 
 // sendTags gossips new tags. applied holds those that Serf began with.
 //
-// It does what Serf's SetTags does, but changes conf under p.mu: the end of the session reads the tags there.
+// It does what Serf's SetTags does, but does not wait for the broadcast.
 func (p *Pool) sendTags(ctx context.Context, s *serf.Serf, conf *serf.Config, applied map[string]string) {
 	for {
 		p.mu.Lock()
@@ -222,16 +218,12 @@ func (p *Pool) sendTags(ctx context.Context, s *serf.Serf, conf *serf.Config, ap
 		if changed {
 			applied = maps.Clone(p.tags)
 			conf.Tags = applied
-			p.sendsTags.Store(true)
 		}
 		p.mu.Unlock()
 		if changed {
-			// An error means that no member took them in time. They stay set, and go out with the
-			// next exchange.
-			if err := s.Memberlist().UpdateNode(conf.BroadcastTimeout); err != nil {
-				p.log.Debug("tags not gossiped at once", "err", err)
-			}
-			p.sendsTags.Store(false)
+			// The broadcast goes on after this timeout, which is the only error. Neither the next change nor the end of
+			// the session should wait for its repetitions. A timeout of 0 would wait for ever.
+			_ = s.Memberlist().UpdateNode(time.Nanosecond)
 		}
 		select {
 		case <-ctx.Done():
