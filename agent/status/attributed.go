@@ -10,7 +10,7 @@ import (
 // Attributed returns the status for a reader who is at no host: this host's own problems name it, as they do in the
 // status of any other member. It also reports whether a member leads a job.
 func (r *Reporter) Attributed(ctx context.Context) (s api.Status, jobRuns bool) {
-	in := r.observe(ctx)
+	in := r.observe(ctx, awaitMute)
 	r.askMaster(ctx, &in, true)
 	in.ownProblems = slices.Clone(in.ownProblems)
 	for i, p := range in.ownProblems {

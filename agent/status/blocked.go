@@ -62,6 +62,12 @@ type knocks struct {
 
 // knockAtSilent examines the members without an answer. It waits for the result only if there is no recent one.
 func (r *Reporter) knockAtSilent(ctx context.Context, in observations) knocks {
+	mute := slices.DeleteFunc(slices.Clone(in.members), func(m gossip.Member) bool { return !errors.Is(in.failed[m.Node], errMute) })
+	if len(mute) > 0 { // Their own port has had its time. So short a result is not kept for other callers.
+		ctx, cancel := context.WithTimeout(ctx, muteKnockLimit)
+		defer cancel()
+		return r.knock(ctx, mute[:min(len(mute), maxKnocked)])
+	}
 	var silent []gossip.Member
 	for _, m := range slices.Concat(in.members, r.unheardServers(in)) {
 		if !in.hasAnswered(m.Node) && m.Status != gossip.Left && m.Addr != "" && len(silent) < maxKnocked {

@@ -27,7 +27,7 @@ func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
 		})
 		measured = r.parts.Monitor.MeasureNow(limited)
 		inspection.Wait()
-		in = r.observe(ctx)
+		in = r.observe(ctx, awaitMute)
 	})
 	answers := r.askReach(ctx)
 	wg.Wait()

@@ -40,14 +40,14 @@ type observations struct {
 
 // Status returns the state of the cluster as this host and the other members see it.
 func (r *Reporter) Status(ctx context.Context) (api.Status, error) {
-	in := r.observe(ctx)
+	in := r.observe(ctx, skipMute)
 	r.askMaster(ctx, &in, false)
 	return merge(in), nil
 }
 
 // observe asks all members.
-func (r *Reporter) observe(ctx context.Context) observations {
-	answers, failed := r.askAll(ctx, summaryRequest{Kubelet: true})
+func (r *Reporter) observe(ctx context.Context, patience patience) observations {
+	answers, failed := r.askAll(ctx, summaryRequest{Kubelet: true}, patience)
 	view, err := r.viewFrom(answers)
 	neighbours := r.parts.Services.Neighbours()
 	in := observations{

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
@@ -196,10 +197,10 @@ func (r *Reporter) standby(c lease.CandidateReport) *api.Standby {
 // AskAll returns the summaries of this host and of every other member that is alive. It takes at
 // most 1.5 s.
 func (r *Reporter) AskAll(ctx context.Context) (answers map[string]Summary, failed map[string]error) {
-	return r.askAll(ctx, summaryRequest{})
+	return r.askAll(ctx, summaryRequest{}, awaitMute)
 }
 
-func (r *Reporter) askAll(ctx context.Context, req summaryRequest) (answers map[string]Summary, failed map[string]error) {
+func (r *Reporter) askAll(ctx context.Context, req summaryRequest, patience patience) (answers map[string]Summary, failed map[string]error) {
 	answers = map[string]Summary{}
 	failed = map[string]error{}
 	ctx, cancel := context.WithTimeout(ctx, cluster.SummaryLimit)
@@ -207,9 +208,15 @@ func (r *Reporter) askAll(ctx context.Context, req summaryRequest) (answers map[
 	var mu sync.Mutex
 	own := make(chan Summary, 1)
 	go func() { own <- r.summarize(ctx, req) }()
+	var calls openCalls
+	if patience == skipMute {
+		defer time.AfterFunc(muteAfter, func() { calls.giveUpMute(r.cluster.Port.Knock) }).Stop()
+	}
 	r.cluster.ForEachLivePeer(func(node string) {
 		var s Summary
-		err := r.cluster.Port.PostJSON(ctx, node, cluster.PathSummary, req, &s)
+		err := calls.run(ctx, node, func(ctx context.Context) error {
+			return r.cluster.Port.PostJSON(ctx, node, cluster.PathSummary, req, &s)
+		})
 		mu.Lock()
 		defer mu.Unlock()
 		switch {

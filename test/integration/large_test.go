@@ -1,11 +1,14 @@
 package integration
 
 import (
+	"context"
 	"fmt"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/test/testcluster"
 )
@@ -67,4 +70,41 @@ func idleCostOf(t *testing.T, size int) (cost idleCost) {
 		}
 	})
 	return cost
+}
+
+// TestStatusAfterManyHaveGone asks before gossip has noticed. One of them is on, behind a firewall.
+func TestStatusAfterManyHaveGone(t *testing.T) {
+	const gone = 10
+	names := "n1 n2 v3"
+	for i := range gone {
+		names += fmt.Sprint(" m", 4+i)
+	}
+	testcluster.Run(t, names, func(t *testing.T, w *testcluster.World) {
+		n1, walled := w.Hosts[0], w.Hosts[3]
+		n1.Adopt(100)
+		for _, h := range w.Hosts {
+			h.Boot()
+		}
+		w.Enrolled(len(w.Hosts))
+		w.Steady("n1", 1)
+		n1.ListsOnly()
+		for _, h := range w.Hosts[4:] {
+			w.Isolate(h, true)
+		}
+		w.Net.SetFirewall(fmt.Sprint(walled.IP, ":", walled.Config.Peer.Port), true)
+		w.Net.Drop(walled.IP)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second) // of fake time
+		defer cancel()
+		s, err := n1.Ask().Status(ctx)
+		silent := slices.DeleteFunc(slices.Clone(s.Problems), func(p api.Problem) bool { return p.Code != api.CodeBoardSilent })
+		if err != nil || ctx.Err() != nil || len(silent) != gone || !s.Degraded() {
+			t.Fatalf("%v, %v: the silent members are %+v", err, ctx.Err(), silent)
+		}
+		for _, p := range silent {
+			if (p.Case == api.CaseFirewall) != (p.Values.Node == walled.Name) {
+				t.Errorf("the status has %+v", p)
+			}
+		}
+	})
 }
