@@ -278,5 +278,11 @@ func TestReplacementRevokesSpareTokens(t *testing.T) {
 				t.Errorf("%+v, want %s", token, want[token.ID])
 			}
 		}
+		// The advice to stop the member that has the name would not help.
+		forLiveMember := w.Token("n1", api.TokenSpec{Node: "v3", Replace: true})
+		if _, err := w.Host("n1").Order(api.Order{Verb: api.VerbTokenRevoke, To: forLiveMember.ID()}); err != nil {
+			t.Fatal(err)
+		}
+		w.Host("v3").Replacement("10.0.0.51", "other").JoinRefused(string(quorum.TokenRevoked), forLiveMember, "v3", "n1")
 	})
 }

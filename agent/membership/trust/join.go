@@ -181,6 +181,11 @@ func (r *Registrar) handleAdmit(ctx context.Context, from string, in admitReques
 	if m, ok := r.cluster.Member(in.Node); ok && m.Status == gossip.Alive && !removed {
 		e, enrolled := t.Member(in.Node)
 		if !enrolled || e.Token != in.Token || string(e.Key) != string(in.Key) {
+			// Nobody should stop a sound member for a token that would then be refused.
+			bad, _ := errors.AsType[*quorum.TokenError](t.Admits(in.Token, in.Node, in.Key, r.cluster.Now()))
+			if bad != nil && bad.Code != quorum.NameTaken {
+				return admitReply{Code: string(bad.Code), Why: bad.Why}, nil
+			}
 			return admitReply{Code: string(quorum.NameTaken), Why: fmt.Sprintf("there is a member called %s already, and it is alive at %s: give this host another name with --node, or stop that one first", in.Node, m.Addr)}, nil
 		}
 	}
