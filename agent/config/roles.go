@@ -93,7 +93,11 @@ func ForgetRoles(dataDir string) error {
 
 // KeepsRoles returns [ErrRoleLost] if c neither has nor declines one of the earlier roles.
 func (c *Config) KeepsRoles(earlier []string) error {
-	const restore = "put the section back, and write your own settings into a drop-in in relevo.d"
+	restore := "put the section back"
+	if _, err := os.Stat(recordPath(c.DataDir)); err == nil {
+		restore += " from " + recordPath(c.DataDir)
+	}
+	restore += ", and write your own settings into a drop-in in relevo.d"
 	switch {
 	case c.Candidate == nil && !c.noCandidate && slices.Contains(earlier, candidatePath):
 		return fmt.Errorf("%w: it is a candidate, but the section `candidate:` is missing, so it would never run the control plane again: "+

@@ -303,7 +303,7 @@ func adviseVIP(own, master string) string {
 	case ownErr != nil || masterErr != nil:
 		return "write the same section `vip:` under candidate in the configuration (`sudo relevo config show` names the files) on all candidates" + thenRestart
 	case ownVIP.Addr() != masterVIP.Addr():
-		return fmt.Sprintf("`sudo relevo vip set %s` gives all hosts that of the master", masterVIP.Addr())
+		return fmt.Sprintf("`sudo relevo vip set %s` gives all hosts that of the master; if a drop-in has the address, correct it there%s", masterVIP.Addr(), thenRestart)
 	}
 	return fmt.Sprintf("on the standby, write `port: %d` under candidate.vip in the configuration (`sudo relevo config show` names the files)%s", masterVIP.Port(), thenRestart)
 }

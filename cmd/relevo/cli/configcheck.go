@@ -233,7 +233,7 @@ func (c configCheck) checkHost(ctx context.Context, cfg *config.Config, v *confi
 		return err
 	}
 	if cfg.Candidate != nil {
-		if err := cmp.Or(c.checkUnits(ctx, cfg.Candidate.ControlPlane, v), c.checkVIP(ctx, cfg)); err != nil {
+		if err := cmp.Or(c.checkUnits(ctx, cfg.Candidate.ControlPlane, v), c.checkVIP(ctx, cfg, v)); err != nil {
 			return err
 		}
 	}
@@ -268,14 +268,18 @@ func (c configCheck) checkUnits(ctx context.Context, plane config.ControlPlane, 
 	return nil
 }
 
-// checkVIP refuses a virtual IP other than the master's, unless this host is the only candidate.
-func (c configCheck) checkVIP(ctx context.Context, cfg *config.Config) error {
+// checkVIP refuses a virtual IP other than the master's, unless this host is the only candidate. Of another port it only
+// warns, since that is changed one host at a time.
+func (c configCheck) checkVIP(ctx context.Context, cfg *config.Config, v *configVerdict) error {
 	if cfg.Candidate.VIP == nil {
 		return nil
 	}
 	s, err := c.askStatus(ctx)
 	if err != nil || s.VIP == nil || s.Master == nil || (s.Master.Node == cfg.Node && len(s.Standbys) == 0) {
 		return nil // There is nothing to compare it with.
+	}
+	if port := config.PortOf(s.Master.APIURL); s.Master.APIURL != "" && port != cfg.Candidate.VIP.Port {
+		v.note("Warning: candidate.vip.port is %d, but clients find the API at port %d. No failover works between hosts that differ.", cfg.Candidate.VIP.Port, port)
 	}
 	own := cfg.Candidate.VIP.Address.Addr()
 	if shared, err := netip.ParsePrefix(s.VIP.Address); err != nil || shared.Addr() == own {

@@ -107,6 +107,7 @@ func TestConfigCheckOnCandidate(t *testing.T) {
 		"no such unit":            {dropIn: "candidate: {control_plane: {units: [none.service]}}", fails: "a.yaml:1: candidate.control_plane.units: none.service is not-found"},
 		"no such standby unit":    {dropIn: "candidate: {control_plane: {standby_units: [none.service]}}", warns: "none.service is not-found"},
 		"another virtual IP":      {dropIn: otherVIP, master: "n2", fails: "a.yaml:1: candidate.vip.address: the cluster has the virtual IP 203.0.113.9/24"},
+		"another port":            {dropIn: "candidate: {vip: {port: 6444}}", master: "n2", warns: "clients find the API at port 6443"},
 		"on the only candidate":   {dropIn: otherVIP, master: "n1"},
 		"without a master":        {dropIn: otherVIP},
 		"DNS at a foreign place":  {dropIn: "dns: {listen: 203.0.113.7}", warns: "a.yaml:1: dns.listen: 203.0.113.7 is no address of this host"},
@@ -119,7 +120,7 @@ func TestConfigCheckOnCandidate(t *testing.T) {
 		check.askStatus = func(context.Context) (api.Status, error) {
 			s := api.Status{VIP: &api.VIP{Address: "203.0.113.9/24"}}
 			if tc.master != "" {
-				s.Master = &api.Master{Node: tc.master}
+				s.Master = &api.Master{Node: tc.master, APIURL: "https://203.0.113.9:6443"}
 			}
 			return s, nil
 		}
@@ -199,7 +200,7 @@ func TestRestartKeepsRoles(t *testing.T) {
 			run = t.TempDir()
 		}
 		saveFile(t, dir+"/relevo.yaml", template)
-		if _, err := start(); !errors.Is(err, config.ErrRoleLost) {
+		if _, err := start(); !errors.Is(err, config.ErrRoleLost) || !strings.Contains(err.Error(), "back from "+dir+"/candidate.yaml") {
 			t.Errorf("the restart by hand: %v", err)
 		}
 		if cfg, err := start(); err != nil || len(cfg.Roles()) != 2 || cfg.LeaseTTL != 9*time.Second {

@@ -95,7 +95,7 @@
   ansible.builtin.fail:
     msg: >-
       Nothing was changed, because {{ relevo_missing | join(', ') }} did not answer: switch it on;
-      or boot a new host under that name and add `-e relevo_replace={{ relevo_missing | join(',') }}`;
+      or boot a new host under that name, and then run with `-e relevo_replace={{ relevo_missing | join(',') }}`;
       or leave it out with `--limit '!{{ relevo_missing | join(',!') }}'`.
   run_once: true  # noqa run-once
   vars:
