@@ -99,10 +99,9 @@ func checkLastLines(t *testing.T, b *board) {
 
 // checkKillsByKswapd checks that a leak counts as the host's lack of memory, and a kill at a unit's limit does not.
 func checkKillsByKswapd(t *testing.T, b *board) {
-	// Its end is slow, so that kswapd kills before an allocation stalls.
-	b.sh("echo '{ head -c 1400M /dev/zero; while head -c 2M /dev/zero; do sleep 0.1; done; } | choom -n 1000 tail' >/run/leak")
-	const leak = " sh /run/leak"
-	b.sh("echo y >/sys/kernel/mm/lru_gen/enabled; echo 1000 >/sys/kernel/mm/lru_gen/min_ttl_ms")
+	const leak = " choom -n 1000 tail /dev/zero"
+	// With so wide a margin kswapd kills before an allocation stalls, as it does with a slow leak.
+	b.sh("echo 1000 >/proc/sys/vm/watermark_scale_factor; cd /sys/kernel/mm/lru_gen; echo y >enabled; echo 1000 >min_ttl_ms")
 	var wantHost float64
 	for i, limit := range []string{"50M", "infinity", "infinity", "infinity", "infinity"} {
 		t.Log(b.sh("! systemd-run --quiet --wait --collect -p MemoryMax=" + limit + leak +
