@@ -162,7 +162,8 @@ func (p *Pool) settings(advertise string, events chan<- serf.Event) (*serf.Confi
 	ml.GossipInterval = 500 * time.Millisecond
 	// Each member passes a change on six times, and twelve times from ten members on. In one round those packets go to
 	// different members. With memberlist's four, up to 3 % of the changes miss somebody. At rest no round sends anything.
-	ml.RetransmitMult, ml.GossipNodes = 6, 6
+	ml.RetransmitMult = 6
+	ml.GossipNodes = 6
 	ml.ProbeInterval, ml.ProbeTimeout = 2*time.Second, time.Second
 	ml.SuspicionMult = 3 // with slower probes that gives 6 s to object; the LAN profile has 4 s
 	ml.PushPullInterval = time.Minute
