@@ -110,11 +110,12 @@ func (a *Announcer) ownServices() []catalog.Entry {
 // each service is announced, or why it is not.
 func (a *Announcer) announce(names *nameKeeper) {
 	own := slices.DeleteFunc(a.Catalog.Own(), func(e catalog.Entry) bool { return !e.Announced() })
-	a.cluster.Announcements.PublishHosts(names.wanted(own))
+	hosts := names.wanted(own)
+	a.cluster.Announcements.PublishHosts(hosts)
 	takenHosts := a.cluster.Announcements.TakenHosts()
 	services, taken := map[string]avahi.Service{}, map[string][]string{}
 	for _, e := range own {
-		e.Taken = slices.DeleteFunc(a.labelsOf(e), func(label string) bool { return !takenHosts[label] })
+		e.Taken = slices.DeleteFunc(a.labelsOf(e), func(label string) bool { return !takenHosts[label] && hosts[label] == a.addressOf(e) })
 		if taken[e.Key()] = e.Taken; !e.ByName || len(e.Taken) == 0 {
 			services[e.Key()] = a.announcement(e)
 		}
@@ -132,6 +133,9 @@ func (a *Announcer) announce(names *nameKeeper) {
 		if labels := taken[e.Key()]; len(labels) > 0 {
 			s := standing[e.Key()]
 			s.Taken, s.Refused, s.Why = labels, s.Refused || e.ByName, "another device has the name "+strings.Join(labels, ".local, ")+".local"
+			if !takenHosts[labels[0]] {
+				s.Why = "another service has the name " + labels[0] + ".local"
+			}
 			standing[e.Key()] = s
 			names.noteTaken(e, labels)
 		}

@@ -49,9 +49,13 @@ func (k *nameKeeper) wanted(own []catalog.Entry) map[string]netip.Addr {
 			}
 		}
 	}
-	for _, e := range slices.Backward(own) { // of two that have one label, the first gets it
+	// Of two entries with one label the first gets it, unless the other is of Kubernetes: the standbys answer for that too.
+	ofKubernetes := map[string]bool{}
+	for _, e := range slices.Backward(own) {
 		for _, label := range k.a.labelsOf(e) {
-			hosts[label] = k.a.addressOf(e)
+			if e.Origin == catalog.Kubernetes || !ofKubernetes[label] {
+				hosts[label], ofKubernetes[label] = k.a.addressOf(e), e.Origin == catalog.Kubernetes
+			}
 		}
 	}
 	return hosts
@@ -98,7 +102,7 @@ func (k *nameKeeper) save(entries []catalog.Entry) {
 // noteTaken reports a name that somebody has asked for, since whoever types it reaches the other device.
 func (k *nameKeeper) noteTaken(e catalog.Entry, labels []string) {
 	for _, label := range labels {
-		problem := catalog.Problem{Text: fmt.Sprintf("%q asks for %s.local, but another device or member has that name, and keeps it: choose another name, or rename that device", e.Name, label)}
+		problem := catalog.Problem{Text: fmt.Sprintf("the service %q asks for %s.local, but another device or service has that name, and keeps it: give one of the two another", e.Name, label)}
 		if slices.Contains(e.Names, label) && !slices.Contains(k.problems, problem) {
 			k.problems = append(k.problems, problem)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/services"
+	"relevo.dev/relevo/agent/services/catalog"
 	"relevo.dev/relevo/test/testcluster"
 )
 
@@ -107,5 +108,18 @@ func TestNameOfAnotherDevice(t *testing.T) {
 		w.Until(time.Minute, "the conflict is over", func() bool {
 			return len(listedService(v3, "wiki").URLs) == 1 && len(v3.Agent.Services.List().Problems) == 0
 		})
+	})
+}
+
+// TestFileAsksForTheNameOfARoute: on the master no probe shows that conflict, and the file's service led to the route.
+func TestFileAsksForTheNameOfARoute(t *testing.T) {
+	withNames(t, func(t *testing.T, w *testcluster.World) {
+		n1 := w.Host("n1")
+		n1.Catalog().Set(catalog.File, []catalog.Entry{{ID: "f", Name: "Files", Type: "_http._tcp", Port: 80, Host: "wiki", Names: []string{"wiki"}}}, nil)
+		w.Until(time.Minute, "the conflict is reported", func() bool {
+			s := listedService(n1, "Files")
+			return len(s.URLs) == 0 && strings.Contains(s.Why, "another service") && len(n1.Agent.Services.List().Problems) == 1
+		})
+		waitAnswerers(w, "wiki", "n1", "n2")
 	})
 }
