@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"slices"
 	"testing"
 	"time"
@@ -46,10 +47,12 @@ func TestLANFaults(t *testing.T) {
 }
 
 // hideVIP is the audit's negative control. Only a client that clears its ARP entry notices this fault.
-func (l *lanLab) hideVIP(t *testing.T, master *node) {
-	master.must(t, fmt.Sprintf("nft 'table arp control { chain c { type filter hook output priority 0; arp saddr ip %s arp daddr ip %s drop; }; }'", hosts.VIP, hosts.SwitchIP))
+// The rule is on the client, since the master's corrections of its neighbours pass its own firewall.
+func (l *lanLab) hideVIP(t *testing.T, _ *node) {
+	nft := func(rules string) { ok(t, l.lab.Do(exec.CommandContext(stepContext(t), "nft", rules).Run)) }
+	nft("table arp control { chain c { type filter hook input priority 0; arp saddr ip " + hosts.VIP + " drop; }; }")
 	ok(t, l.lan.WaitSilence(stepContext(t), hosts.VIP, steadyLimit))
-	master.must(t, "nft delete table arp control")
+	nft("delete table arp control")
 	l.waitAnswers()
 	if l.takeOutages().Audit(steadyLimit) == nil {
 		t.Error("the audit has missed the outage")
