@@ -188,7 +188,7 @@ func (b *board) checkUnits() {
 agent=/proc/$(systemctl show -p MainPID --value relevo.service)
 sed -nE 's/^(Seccomp|NoNewPrivs|CapEff):\s*/\1=/p' $agent/status
 awk '$5 == "/usr" { print "usr=" substr($6, 1, 2) }' $agent/mountinfo`)
-	const capabilities = "CapEff=0000000000005420" // NET_ADMIN, NET_BIND_SERVICE, IPC_LOCK, KILL
+	const capabilities = "CapEff=0000000000005400" // NET_ADMIN, NET_BIND_SERVICE, IPC_LOCK; with cgroup.kill it needs no KILL
 	for _, want := range []string{"ActiveState=active", "NRestarts=0", "Seccomp=2", "NoNewPrivs=1", capabilities, "usr=ro"} {
 		if !containsField(shown, want) {
 			b.t.Errorf("the agent has no %s: %q", want, shown)
