@@ -95,7 +95,7 @@ func (l *lanLab) installWithHTTPS(t *testing.T, master *node) {
 	master.putNotes(t, "notes")
 	master.must(t, "echo 'https: true' >>/etc/relevo/apps/notes/app.yaml")
 	l.laptop(t)
-	master.types(t, "app install notes --host n4 --dry-run", 1, "n4.local already leads to")
+	master.types(t, "app install notes --host n4 --dry-run", 3, "n4.local already leads to")
 	guest := l.trustingUser(t, master, "guest", master.installs(t, "notes --host diary --on n1 --copy-on n2")[0])
 	guest.waitPage(t, "https://diary.local/", http.StatusOK, "Hello")
 	guest.waitPage(t, "http://diary.local/", http.StatusNotFound, "404 page not found")
