@@ -136,6 +136,8 @@ func (c hookedCandidates) Addresses() []netip.Addr {
 // TestProxyLearnsOfMove: the proxy's last answer does not drive the borrower away.
 func TestProxyLearnsOfMove(t *testing.T) {
 	l := newProxyLab(t)
+	hook := func() {}
+	l.address.cfg.Candidates = hookedCandidates{l.address.cfg.Candidates, func() { hook() }}
 	l.addProxy()
 	l.kill()
 	l.borrow()
@@ -147,8 +149,7 @@ func TestProxyLearnsOfMove(t *testing.T) {
 		})
 	}
 	listen()
-	learn := func() { l.router.learn(labVIP, l.standby.card(), netlink.NUD_PERMANENT) }
-	l.address.cfg.Candidates = hookedCandidates{l.address.cfg.Candidates, learn}
+	hook = func() { l.router.learn(labVIP, l.standby.card(), netlink.NUD_PERMANENT) }
 	listen()
 }
 
