@@ -131,7 +131,8 @@ func (a *Announcements) Publish(want map[string]Service) {
 		return
 	}
 	a.declared = make(map[string]Service, len(want))
-	earlier, now := a.declaredAt, time.Now()
+	earlier := a.declaredAt
+	now := time.Now()
 	a.declaredAt = make(map[string]time.Time, len(want))
 	for key, s := range want {
 		a.declaredAt[key] = cmp.Or(earlier[key], now)

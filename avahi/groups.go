@@ -184,9 +184,11 @@ func (gs *groups) fillAndCommit(ctx context.Context, g *group, o offer) error {
 // addRecords adds the records of an offer to its group: the address of a host label, or a service with its subtypes.
 func (gs *groups) addRecords(ctx context.Context, g *group, o offer) error {
 	if o.isHostLabel() {
-		proto, typ := protoIPv4, dns.TypeA
+		proto := protoIPv4
+		typ := dns.TypeA
 		if o.Addr.Is6() {
-			proto, typ = protoIPv6, dns.TypeAAAA
+			proto = protoIPv6
+			typ = dns.TypeAAAA
 		}
 		// AddAddress would add a second address to a name that this host has already, such as its own.
 		return gs.callGroup(ctx, g, "AddRecord", anyInterface, proto, flagUnique,

@@ -94,7 +94,8 @@ func (a *Announcements) isContested(o offer) bool {
 func (a *Announcements) currentHosts() (held, unchecked map[string]netip.Addr) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	held, unchecked = map[string]netip.Addr{}, map[string]netip.Addr{}
+	held = map[string]netip.Addr{}
+	unchecked = map[string]netip.Addr{}
 	for label, claim := range a.claims {
 		if claim.held {
 			held[label] = claim.addr
@@ -117,7 +118,8 @@ func (a *Announcements) setHostHeld(label string, addr netip.Addr) {
 		signal(a.offersChanged)
 		signal(a.found.changes)
 	}
-	claim.held, claim.collisions = true, 0
+	claim.held = true
+	claim.collisions = 0
 }
 
 // setHostTaken records that another device has a label, and plans the next try.

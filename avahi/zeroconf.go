@@ -237,7 +237,8 @@ func (z *zeroconfBackend) startResponder() bool {
 		return true
 	}
 	r, err := z.mdns.newResponder(z.links.ifaces)
-	if z.responderFailed = err != nil; err != nil {
+	z.responderFailed = err != nil
+	if err != nil {
 		z.cfg.Log.Debug("cannot answer for host names", "err", err)
 		return false
 	}
@@ -258,7 +259,7 @@ func (z *zeroconfBackend) probeHosts(ctx context.Context) {
 		return
 	}
 	for label, addr := range unchecked {
-		if taken[label] || z.namesThisHost(label) && !slices.Contains(z.links.addrs, addr) {
+		if taken[label] || (z.namesThisHost(label) && !slices.Contains(z.links.addrs, addr)) {
 			z.announcements.setHostTaken(label, addr)
 		} else {
 			z.announcements.setHostHeld(label, addr)

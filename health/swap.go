@@ -104,7 +104,10 @@ func (c *killCounter) update(kills, stalls, sweeps Value, countLimitHits func() 
 		}
 		c.limitHits = limitHits
 	}
-	c.kills, c.stalls, c.sweeps = kills, stalls, sweeps
-	c.stalled, c.swept = stalled, swept
+	c.kills = kills
+	c.stalls = stalls
+	c.sweeps = sweeps
+	c.stalled = stalled
+	c.swept = swept
 	return Of(c.hostKills)
 }

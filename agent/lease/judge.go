@@ -80,7 +80,7 @@ func (a *Arbiter) judgeTermEnd(now Time, j *Judgement) {
 		}
 		justElected := a.termSince > 0 && now < a.termSince+a.timings.RenewInterval()*2
 		_, heardWanted := a.reports[a.release.to]
-		if justElected && (len(a.reports) == 0 || a.release.to != "" && !heardWanted) {
+		if justElected && (len(a.reports) == 0 || (a.release.to != "" && !heardWanted)) {
 			j.Over = false // this arbiter has to hear the candidates first, above all the one that the holder has chosen
 		}
 	case a.fence.switchedOff == a.fact.Holder:
