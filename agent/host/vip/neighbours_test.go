@@ -97,8 +97,10 @@ func TestRouterAway(t *testing.T) {
 		return finished
 	}
 	holder.do(func() error { return a.Claim(ctx, 1) })
-	if finishes() || finishes() || len(c.answered) != 1 {
-		t.Errorf("with a silent router the correction is %+v", c)
+	for range 2 {
+		if finishes() || len(c.answered) != 1 {
+			t.Errorf("with a silent router the correction is %+v", c)
+		}
 	}
 	router.set("conf", "arp_ignore", "0")
 	poll(t, "the correction ends", finishes)
