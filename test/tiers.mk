@@ -96,8 +96,7 @@ vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for
 
 # sqlite/lib is C that was translated to Go, with memory of its own: watching it takes minutes. Its neighbours have to
 # be watched, or the generic code that they share with sync.Map shows races that are none.
-# One processor: in Go 1.26 all timers of a synctest bubble share one context of the detector, which crashes when two
-# threads fire timers at once. The detector goes by what orders two accesses, so it needs no second processor.
+# The detector goes by what orders two accesses, so it needs no second processor.
 RACE_FLAGS = -race -short -cpu 1 '-gcflags=modernc.org/sqlite/lib=-race=false -d=checkptr=0 -dwarf=false'
 RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api cluster/... host/gate host/takeover host/vip replica/... kube services/kubesvc services/catalog/... failover/mastership addons/volumes/volumelease) ./systemd ./avahi ./health
 # These simulate hours or days, which takes a minute here. They run with SLOW=1, and without the detector in `make test`.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"filippo.io/age"
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"relevo.dev/relevo/agent/util/yamledit"
 	"relevo.dev/relevo/agent/util/yamlread"

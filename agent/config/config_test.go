@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/yamlread"

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"relevo.dev/relevo/agent/util/yamlread"
 )

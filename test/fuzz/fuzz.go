@@ -23,7 +23,7 @@ type fuzzer struct{ dir, name string }
 // watched lists the libraries whose coverage guides a fuzzer, beside its own package: those that
 // parse. `go test -fuzz` instruments everything, down to TLS, and reads a megabyte of counters
 // after each input; this is five to fifty times as fast.
-var watched = []string{"encoding/...", "compress/bzip2", "crypto/x509", "net/netip", "gopkg.in/yaml.v3"}
+var watched = []string{"encoding/...", "compress/bzip2", "crypto/x509", "net/netip", "go.yaml.in/yaml/v3"}
 
 // fuzz runs every fuzzer whose directory and name (agent/cluster/peer/FuzzToken) match the pattern, one on
 // each processor at a time.

@@ -1,7 +1,7 @@
 // The etcd that kubeadm runs up to 1.33. It passes flags that later etcds refuse.
 module relevo.dev/relevo/test/oldetcd
 
-go 1.26.5
+go 1.27.0
 
 tool go.etcd.io/etcd/server/v3
 

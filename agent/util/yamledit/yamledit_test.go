@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 )
 
 // edits has the cases of Set, and with a nil value those of Delete. A want that starts with ! is a part of the error.

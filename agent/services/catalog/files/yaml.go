@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"relevo.dev/relevo/agent/services/catalog/check"
 	"relevo.dev/relevo/agent/util/plaintext"

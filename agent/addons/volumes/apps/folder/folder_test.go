@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -89,10 +88,6 @@ func TestMistakes(t *testing.T) {
 	if _, mistakes := readTexts(info, manifests); mistakes != nil {
 		t.Fatal(mistakes)
 	}
-	nodePortPath := "spec.ports.0.nodeport"
-	if strings.HasPrefix(runtime.Version(), "go1.26") { // Its encoding/json leaves out the index of an array.
-		nodePortPath = "spec.ports.nodeport"
-	}
 	for _, c := range []struct{ old, new, want string }{
 		{"licence:", "lisence:", "app.yaml: line 5: there is no key lisence"},
 		{"memory: 16Mi\n", "memory: much\n", "memory: give what must be free"},
@@ -122,7 +117,7 @@ func TestMistakes(t *testing.T) {
 		{"runAsNonRoot: true", "runAsNonRoot: no", "Pod Security restricted"},
 		{"persistentVolumeClaim: {claimName: data}", "hostPath: {path: /}", "level: privileged"},
 		{", nodePort: 30090", "", "give each port a nodePort"},
-		{"nodePort: 30090", `nodePort: "30090"`, nodePortPath + " cannot be a string"},
+		{"nodePort: 30090", `nodePort: "30090"`, "spec.ports.0.nodeport cannot be a string"},
 		{"type: NodePort", "type: NodePort\n  note: " + strings.Repeat("x", MaxSize), "kB are the limit"},
 		{"kind: Service", "kind: Service\n#" + strings.Repeat("x", maxFile), "256 kB are the limit"},
 	} {
