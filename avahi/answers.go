@@ -161,7 +161,7 @@ func parseQuery(packet []byte) (query dns.Msg, ok bool) {
 }
 
 func newResponse(answers []dns.RR) *dns.Msg {
-	return &dns.Msg{MsgHdr: dns.MsgHdr{Response: true, Authoritative: true}, Compress: true, Answer: answers}
+	return &dns.Msg{Response: true, Authoritative: true, Compress: true, Answer: answers}
 }
 
 // matching returns the records that answer question, except those that the library sends. A multicast client does

@@ -355,7 +355,7 @@ func TestLateProbeIsLeftAlone(t *testing.T) {
 		after(2 * time.Second)
 		av.set(func() { av.delay = 5 * time.Second })
 		services := map[string]Service{}
-		for _, name := range strings.Fields("a b c d e f g h i j") {
+		for name := range strings.FieldsSeq("a b c d e f g h i j") {
 			services[name] = Service{Name: name, Type: "_http._tcp", Port: 80}
 		}
 		b.Publish(services)

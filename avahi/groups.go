@@ -70,7 +70,7 @@ func (gs *groups) wanted() map[string]offer {
 	held, unchecked := gs.announcements.currentHosts()
 	maps.Copy(held, unchecked)
 	for label, addr := range held {
-		byGroupKey[hostKeyPrefix+label] = offer{Service: Service{Name: label, Addr: addr}}
+		byGroupKey[hostKeyPrefix+label] = offer{Name: label, Addr: addr}
 	}
 	for key, o := range gs.announcements.currentOffers() {
 		o.Addr = netip.Addr{} // a service stays the same if the address of its host changes

@@ -116,7 +116,7 @@ func TestAnswerHosts(t *testing.T) {
 // TestAnswerSubtypes checks that a phone which looks for AirPrint finds the printers, and others find
 // nothing more than before.
 func TestAnswerSubtypes(t *testing.T) {
-	o := offer{Service: Service{Name: "Büro 1.OG", Type: "_ipp._tcp"}}
+	o := offer{Name: "Büro 1.OG", Type: "_ipp._tcp"}
 	ours := subtypeRecords(map[string][]string{subtypeName("_universal", "_ipp._tcp"): {o.instance(), "Other._ipp._tcp"}})
 	q := func(name string) dns.Question {
 		return dns.Question{Name: name, Qtype: dns.TypePTR, Qclass: dns.ClassINET | flushBit}
@@ -272,7 +272,7 @@ func TestMulticast(t *testing.T) {
 	both := net.FlagUp | net.FlagMulticast
 	var all []netlink.Link
 	for i, flags := range []net.Flags{both, net.FlagMulticast, net.FlagUp, both | net.FlagBroadcast} {
-		all = append(all, &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: i, Flags: flags}})
+		all = append(all, &netlink.Device{Index: i, Flags: flags})
 	}
 	if got := multicastInterfaces(all); len(got) != 2 || got[0].Index != 0 || got[1].Index != 3 {
 		t.Errorf("%+v", got)
@@ -281,7 +281,7 @@ func TestMulticast(t *testing.T) {
 
 // TestAnswerOtherCase: a question for a service in another letter case is answered. The library answers the others.
 func TestAnswerOtherCase(t *testing.T) {
-	ours := serviceRecords([]offer{{Service: Service{Name: "Living Room", Type: "_http._tcp", Host: "pi1", Port: 80, TXT: []string{"path=/"}}}})
+	ours := serviceRecords([]offer{{Name: "Living Room", Type: "_http._tcp", Host: "pi1", Port: 80, TXT: []string{"path=/"}}})
 	for _, c := range []struct {
 		name string
 		kind uint16

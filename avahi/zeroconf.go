@@ -349,7 +349,7 @@ func (z *zeroconfBackend) add(ctx context.Context, keys []string, want map[strin
 			continue
 		}
 		z.register(key, o, name)
-		resumed = append(resumed, offer{Service: Service{Name: name, Type: o.Type}})
+		resumed = append(resumed, offer{Name: name, Type: o.Type})
 	}
 	if z.responder != nil {
 		z.responder.keep(resumed)

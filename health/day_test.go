@@ -7,7 +7,7 @@ import (
 )
 
 func TestDay(t *testing.T) {
-	hot := []Change{{Condition: Condition{Type: Hot, Status: Yes}}, {Condition: Condition{Type: DiskFull, Status: No}, Was: Maybe}}
+	hot := []Change{{Type: Hot, Status: Yes}, {Type: DiskFull, Status: No, Was: Maybe}}
 	first := Day{}.withReport(time.Hour, Report{Temperature: Of(-5), Disks: []Disk{{Total: Of(4), Free: Of(3)}, {Total: Of(1), Free: Of(0), Meant: Yes}}}, hot)
 	d := first.withReport(61*time.Minute, Report{Temperature: Of(70)}, nil).withReport(62*time.Minute, Report{Temperature: Of(50)}, nil).withReport(81*time.Minute, Report{Temperature: Of(40)}, nil)
 	if !slices.Equal(d.Temperature, []Value{Of(70), {}, Of(40)}) || !slices.Equal(d.Disk, []Value{Of(25), {}, {}}) || len(d.Changes) != 1 {

@@ -32,7 +32,7 @@ func (m *Monitor) inspectDrive(d *drive) {
 	// Two estimates of the used life, for two kinds of cells: 1 = up to 10 %, … 10 = up to 100
 	// %, 11 = more; 0 = not defined (JESD84-B50, registers 267 to 269 of the extended CSD).
 	worst := 0.0
-	for _, estimate := range strings.Fields(m.files.readText(deviceDir+"life_time", 20)) {
+	for estimate := range strings.FieldsSeq(m.files.readText(deviceDir+"life_time", 20)) {
 		if n, err := strconv.ParseUint(estimate, 0, 8); err == nil && n >= 1 && n <= 11 {
 			worst = max(worst, float64(n))
 		}

@@ -196,7 +196,7 @@ func TestRaftIntruder(t *testing.T) {
 		defer tr.Close()
 		for range 20 {
 			for _, h := range w.Hosts[:3] {
-				in := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("m4"), Addr: []byte("m4")}, Term: before + 1000}
+				in := raft.AppendEntriesRequest{ProtocolVersion: 3, ID: []byte("m4"), Addr: []byte("m4"), Term: before + 1000}
 				var out raft.AppendEntriesResponse
 				if err := tr.AppendEntries(raft.ServerID(h.Name), raft.ServerAddress(h.Name), &in, &out); err == nil {
 					t.Fatalf("%s answers it: %+v", h.Name, out)

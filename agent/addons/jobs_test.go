@@ -120,7 +120,7 @@ func TestJobs(t *testing.T) {
 		w.Enrolled(3)
 		v1, v2, v3 := w.Host("v1"), w.Host("v2"), w.Host("v3")
 		w.Until(time.Minute, "three voters", func() bool { return len(v1.Voters()) == 3 })
-		deploy := api.Order{Verb: api.VerbDeploy, Deploy: &api.DeploySpec{K3sSource: api.K3sSource{Proxy: "http://ann:secret@proxy"}}}
+		deploy := api.Order{Verb: api.VerbDeploy, Deploy: &api.DeploySpec{Proxy: "http://ann:secret@proxy"}}
 		reaches := func(h *testcluster.Host, name string, times int) {
 			w.Until(5*time.Minute, h.Name+" at "+name, func() bool { return addonsOf(h).steps.count(name) >= times })
 		}

@@ -40,7 +40,7 @@ type requiredKey struct {
 
 func newDecoder() *decoder {
 	return &decoder{
-		Decoder: yamlread.Decoder{Paths: allPaths},
+		Paths:   allPaths,
 		nodes:   map[string]*yaml.Node{},
 		fileOf:  map[*yaml.Node]string{},
 		written: map[string]bool{},

@@ -24,7 +24,7 @@ func Files(ctx context.Context, manager FileReader, units []string) (out []peer.
 			continue
 		}
 		entry := peer.UnitFiles{Unit: unit, Files: []string{properties["FragmentPath"]}}
-		for _, dropIn := range strings.Fields(strings.Trim(properties["DropInPaths"], "[]")) {
+		for dropIn := range strings.FieldsSeq(strings.Trim(properties["DropInPaths"], "[]")) {
 			if filepath.Base(dropIn) != dropInName {
 				entry.Files = append(entry.Files, dropIn)
 			}

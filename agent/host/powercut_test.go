@@ -38,7 +38,7 @@ func TestBeginAfterCut(t *testing.T) {
 			d.Path = d.Copy // any datastore will do
 			boot := "a"
 			d.bootRecord.boot = func() (string, error) { return boot, nil }
-			for _, what := range strings.Fields(tt.life) {
+			for what := range strings.FieldsSeq(tt.life) {
 				var err error
 				switch what {
 				case "start":

@@ -9,17 +9,17 @@ import (
 )
 
 func TestSandboxToleratesFallbackDevices(t *testing.T) {
-	loopback := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo", Flags: net.FlagLoopback | net.FlagUp}}
+	loopback := &netlink.Device{Name: "lo", Flags: net.FlagLoopback | net.FlagUp}
 	links := []netlink.Link{
-		&netlink.Iptun{LinkAttrs: netlink.LinkAttrs{Name: "tunl0"}},
+		&netlink.Iptun{Name: "tunl0"},
 		loopback,
-		&netlink.Sittun{LinkAttrs: netlink.LinkAttrs{Name: "sit0"}},
-		&netlink.Gretap{LinkAttrs: netlink.LinkAttrs{Name: "gretap0", Flags: net.FlagBroadcast}},
+		&netlink.Sittun{Name: "sit0"},
+		&netlink.Gretap{Name: "gretap0", Flags: net.FlagBroadcast},
 	}
 	if got, err := sandboxLoopback(links); got != loopback {
 		t.Errorf("with fallback devices: %v, %v", got, err)
 	}
-	links = append(links, &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "eth0", Flags: net.FlagUp}})
+	links = append(links, &netlink.Device{Name: "eth0", Flags: net.FlagUp})
 	if _, err := sandboxLoopback(links); err == nil || !strings.Contains(err.Error(), "eth0") {
 		t.Errorf("in the network of a host: %v", err)
 	}

@@ -122,9 +122,9 @@ func (c *Client) putCanary(ctx context.Context, version string, data map[string]
 	obj := &APIConfigMap{
 		APIVersion: "v1",
 		Kind:       "ConfigMap",
-		ObjectMeta: ObjectMeta{Name: canaryName, Namespace: canaryNamespace, ResourceVersion: version,
-			Labels: map[string]string{"app.kubernetes.io/managed-by": "relevo"}},
-		Data: data,
+		Name:       canaryName, Namespace: canaryNamespace, ResourceVersion: version,
+		Labels: map[string]string{"app.kubernetes.io/managed-by": "relevo"},
+		Data:   data,
 	}
 	req := Request{Method: http.MethodPost, Path: canaryList, Body: obj}
 	if version != "" {

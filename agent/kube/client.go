@@ -257,8 +257,7 @@ func (e inconclusive) Unwrap() error { return e.error }
 // it does not accept the credentials, a rule of the cluster refuses the request, or its certificate does not fit
 // this host's settings or clock.
 func Inconclusive(err error) bool {
-	var s *StatusError
-	if errors.As(err, &s) {
+	if s, ok := errors.AsType[*StatusError](err); ok {
 		return s.Code < 500 && s.Code != http.StatusConflict && s.Code != http.StatusTooManyRequests || strings.Contains(s.Message, "webhook")
 	}
 	var op *net.OpError

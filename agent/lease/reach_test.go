@@ -67,13 +67,13 @@ func TestSuspicion(t *testing.T) {
 
 func TestWayBack(t *testing.T) {
 	const s = time.Second
-	missed := Probed{Ever: true, Sightings: Sightings{MissedFor: 40 * s, ReachedFor: 6 * s, Watched: true, Unreachable: true}}
+	missed := Probed{Ever: true, MissedFor: 40 * s, ReachedFor: 6 * s, Watched: true, Unreachable: true}
 	but := func(change func(*Probed)) Probed {
 		p := missed
 		change(&p)
 		return p
 	}
-	never := Probed{Sightings: Sightings{Unreachable: true}}
+	never := Probed{Unreachable: true}
 	standby := CandidateReport{Ready: true, FreshAge: 45 * s}
 	predecessor := CandidateReport{Reason: ReasonIncomplete, FreshAge: -1, OwnTerm: 1, OwnRevision: 7}
 	for name, c := range map[string]struct {

@@ -136,7 +136,7 @@ func tailingEtcd(b *testing.B, n int) {
 		s.Put(fmt.Sprintf("/registry/configmaps/default/object-%d-%d", i, n%200), value, "")
 		return nil
 	}
-	tailing(b, SourceConfig{Datastore: Etcd{&etcd.Datastore{Dir: dir, Endpoint: etcd.Endpoint{URL: s.URL}}}}, first, standby, s.CPU, clients(b, n, put))
+	tailing(b, SourceConfig{Datastore: Etcd{&etcd.Datastore{Dir: dir, URL: s.URL}}}, first, standby, s.CPU, clients(b, n, put))
 }
 
 // pin restricts all threads of a process, and those that they start, to some processors.

@@ -154,7 +154,7 @@ func (p *standbyProcess) next() string {
 // reach waits for a revision and returns what the standby has used until then, in MB and kB.
 func (p *standbyProcess) reach(revision int64) (memory, written float64) {
 	p.b.Helper()
-	for _, w := range strings.Fields(p.ask(revision)) {
+	for w := range strings.FieldsSeq(p.ask(revision)) {
 		k, v, _ := strings.Cut(w, ":")
 		n, _ := strconv.ParseFloat(v, 64)
 		switch k {

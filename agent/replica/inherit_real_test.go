@@ -77,7 +77,7 @@ func startEtcd(t *testing.T, program string) starter {
 		}
 		s := etcdtest.Start(t, program, dir, filepath.Base(dir), nil)
 		lease := sync.OnceValue(func() string { return s.Grant(900) })
-		return realMaster{Etcd{&etcd.Datastore{Dir: dir, Endpoint: etcd.Endpoint{URL: s.URL}}}, func(k, v string) { s.Put(k, v, lease()) },
+		return realMaster{Etcd{&etcd.Datastore{Dir: dir, URL: s.URL}}, func(k, v string) { s.Put(k, v, lease()) },
 			func() string { return fmt.Sprint(s.Leases(), s.Objects()) }, s.Kill, s.Stop}
 	}
 }
@@ -138,5 +138,5 @@ func switchAround(t *testing.T, copies Copies, start starter) {
 func TestImageEtcd(t *testing.T) {
 	dir := t.TempDir()
 	s := etcdtest.Start(t, etcdtest.Programs(t)[0], dir, "n1", nil)
-	readImages(t, EtcdCopies{}, Etcd{&etcd.Datastore{Dir: dir, Endpoint: etcd.Endpoint{URL: s.URL}}}, func(k, v string) { s.Put(k, v, "") })
+	readImages(t, EtcdCopies{}, Etcd{&etcd.Datastore{Dir: dir, URL: s.URL}}, func(k, v string) { s.Put(k, v, "") })
 }

@@ -191,7 +191,7 @@ func (m *model) start() {
 		kill = s.Kill
 	} else {
 		s := etcdtest.Start(m.t, m.program, m.dir, "n1", nil, "--heartbeat-interval", "10", "--election-timeout", "100")
-		m.own = Etcd{&etcd.Datastore{Dir: m.dir, Endpoint: etcd.Endpoint{URL: s.URL}}}
+		m.own = Etcd{&etcd.Datastore{Dir: m.dir, URL: s.URL}}
 		m.client = kinetest.NewClient(strings.TrimPrefix(s.URL, "http://"), nil)
 		kill = s.Kill
 	}

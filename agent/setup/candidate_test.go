@@ -112,7 +112,7 @@ func TestJoinLikeMaster(t *testing.T) {
 		"a k3s server that never ran":  {detect.Found{Kind: detect.K3sServer, What: "k3s", New: true}, true, ofMaster(dir, ""), false, "see the last step below"},
 		"a host that is far too small": {detect.Found{Kind: detect.Units, New: true, VoteOnly: "it is small"}, true, ofMaster(dir, ""), false, "it is small"},
 	} {
-		p := target{Paths: Paths{PKI: "/etc/relevo/pki", Gossip: "/etc/relevo/gossip.key", Data: "/var/lib/relevo"}, told: c.told, wanted: c.wanted}
+		p := target{PKI: "/etc/relevo/pki", Gossip: "/etc/relevo/gossip.key", Data: "/var/lib/relevo", told: c.told, wanted: c.wanted}
 		var out bytes.Buffer
 		p.candidateOf(&out, c.found, []string{"192.168.1.10:7946"}, survey)
 		cfg, err := config.Parse(strings.NewReader(p.configText("home", "pi2")), "")

@@ -83,7 +83,7 @@ var configEdits = []configEdit{
 
 // TestEditsInAnyOrder runs every sequence of three editing commands, each on the output of the one before.
 func TestEditsInAnyOrder(t *testing.T) {
-	written := (&target{Paths: Paths{Data: "/d", Gossip: "/g", PKI: "/p"}, port: 7945}).configText("home", "n2")
+	written := (&target{Data: "/d", Gossip: "/g", PKI: "/p", port: 7945}).configText("home", "n2")
 	for name, text := range map[string]string{
 		"as init writes it": "# mine\n" + written,
 		"as join writes it": joinedWithNodeName,

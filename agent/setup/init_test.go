@@ -140,7 +140,7 @@ func TestInitStandby(t *testing.T) {
 		if err := os.WriteFile(b.path("etc/relevo.yaml"), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		f := Init{survey: cableAndWiFi, Paths: Paths{Config: b.path("etc/relevo.yaml")}, VoteOnly: c.voteOnly, Vip: c.vip, Out: &bytes.Buffer{}, systemd: func() bool { return false },
+		f := Init{survey: cableAndWiFi, Config: b.path("etc/relevo.yaml"), VoteOnly: c.voteOnly, Vip: c.vip, Out: &bytes.Buffer{}, systemd: func() bool { return false },
 			Look: func(context.Context) detect.Found { return detect.Found{} },
 			runs: func(_ context.Context, units []string) (out []string, _ error) {
 				for _, u := range units {

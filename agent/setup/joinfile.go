@@ -185,7 +185,7 @@ func readFlags(lines []string, first, last int) (flags []string, err error) {
 		if !command && open == "" && (len(line) < 2 || line[0] != '-' || line[1] == ' ') {
 			continue // text around the command
 		}
-		for _, word := range strings.Fields(line) {
+		for word := range strings.FieldsSeq(line) {
 			flag := strings.TrimLeft(word, "-")
 			name, _, whole := strings.Cut(flag, "=")
 			switch {

@@ -220,7 +220,7 @@ func TestMasterLeavesNothing(t *testing.T) {
 	stopped := func() {}
 	try := func() (string, error) {
 		var out strings.Builder
-		j := Join{Dialogue: Dialogue{Out: &out}, Node: "n2", Address: []string{at}, NoStart: true, Leave: true, look: host.DetectKubernetes, host: localHost{lease: note,
+		j := Join{Out: &out, Node: "n2", Address: []string{at}, NoStart: true, Leave: true, look: host.DetectKubernetes, host: localHost{lease: note,
 			clock: func() time.Duration { return time.Hour },
 			runs: func(_ context.Context, units []string) ([]string, error) {
 				if strings.Join(units, " ") != "kine.service kube-apiserver.service" {

@@ -28,7 +28,7 @@ func TestMemory(t *testing.T) {
 			}
 			return "", nil
 		}
-		f := Init{survey: cableAndWiFi, Paths: Paths{Config: b.path("etc/relevo.yaml"), PKI: b.path("etc/pki"), Gossip: b.path("etc/gossip.key"), Data: b.path("lib")},
+		f := Init{survey: cableAndWiFi, Config: b.path("etc/relevo.yaml"), PKI: b.path("etc/pki"), Gossip: b.path("etc/gossip.key"), Data: b.path("lib"),
 			Cluster: "home", VoteOnly: true, Out: &bytes.Buffer{}, systemd: func() bool { return false }, Look: host.DetectKubernetes, InMemory: inMemory}
 		p, err := f.resolve()
 		if err != nil {

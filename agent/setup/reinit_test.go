@@ -43,7 +43,7 @@ candidate:
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBox(t)
-			f := Init{Paths: Paths{Config: b.path("relevo.yaml")}, Yes: true, NoStart: true, Another: c.another, Out: t.Output()}
+			f := Init{Config: b.path("relevo.yaml"), Yes: true, NoStart: true, Another: c.another, Out: t.Output()}
 			if err := os.WriteFile(f.Config, []byte(strings.ReplaceAll(text, "DIR", b.dir)), 0o600); err != nil {
 				t.Fatal(err)
 			}

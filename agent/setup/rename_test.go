@@ -185,7 +185,7 @@ func TestRenamed(t *testing.T) {
 // TestNamesStayText: YAML would read these as a number, a truth value and nothing.
 func TestNamesStayText(t *testing.T) {
 	for _, name := range []string{"4", "1e3", "0x10", "true", "null"} {
-		text, err := renamed([]byte((&target{Paths: Paths{Data: "/d", Gossip: "/g", PKI: "/p"}}).configText(name, name)), name, name, false)
+		text, err := renamed([]byte((&target{Data: "/d", Gossip: "/g", PKI: "/p"}).configText(name, name)), name, name, false)
 		if err != nil {
 			t.Fatal(err)
 		}

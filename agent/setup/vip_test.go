@@ -69,7 +69,7 @@ func TestOutsideVIP(t *testing.T) {
 
 func TestInitOnlyIPv6(t *testing.T) {
 	b := newBox(t)
-	f := Init{Paths: Paths{Config: b.path("relevo.yaml"), PKI: b.path("pki"), Gossip: b.path("key"), Data: b.path("lib")}, Cluster: "home",
+	f := Init{Config: b.path("relevo.yaml"), PKI: b.path("pki"), Gossip: b.path("key"), Data: b.path("lib"), Cluster: "home",
 		survey: func(string) (detect.Network, error) { return detect.Network{}, host.ErrOnlyIPv6 }}
 	if _, err := f.Run(t.Context()); !errors.Is(err, host.ErrOnlyIPv6) || b.has("relevo.yaml") || b.has("pki") {
 		t.Errorf("%v, and left %v", err, tree(t, b.dir))

@@ -95,7 +95,7 @@ func missingValue(p api.Problem) string {
 // Members may leave out reason and advice: they may have another release.
 func TestProblemsOfHostsHelp(t *testing.T) {
 	odd := errors.New("odd")
-	f := faults{leaving: true, names: odd, http: odd, node: "odd", hooks: []hooks.Problem{{Path: "/etc/x", Why: "odd"}}, unannounced: []avahi.Published{{Service: avahi.Service{Name: "Shop"}}}}
+	f := faults{leaving: true, names: odd, http: odd, node: "odd", hooks: []hooks.Problem{{Path: "/etc/x", Why: "odd"}}, unannounced: []avahi.Published{{Name: "Shop"}}}
 	own := f.problems()
 	if len(own) != 6 {
 		t.Errorf("%d problems: %+v", len(own), own)

@@ -75,7 +75,7 @@ func TestLeading(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, got, tc.want)
 		}
 	}
-	circle := []netlink.Link{&netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Index: 2, ParentIndex: 2, NetNsID: -1}, LinkType: "vlan"}}
+	circle := []netlink.Link{&netlink.GenericLink{Index: 2, ParentIndex: 2, NetNsID: -1, LinkType: "vlan"}}
 	if got := Leading(circle); len(got) != 0 {
 		t.Error("an interface upon itself")
 	}

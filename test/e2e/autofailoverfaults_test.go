@@ -69,9 +69,9 @@ func (l *autoLab) secondFaults() (all []plannedFault) {
 	}
 	deletePod := l.deletePodFault("wiki", "wiki-0")
 	return append(all, slices.Repeat([]plannedFault{
-		{slowFault: slowFault{name: "power cut", hits: hitsPower, cause: cutPower}, role: onMaster},
-		{slowFault: slowFault{name: "pod deleted", cause: deletePod, onset: 3 * time.Second}, role: onHost},
-		{slowFault: slowFault{name: "firewall flush", cause: scriptFault("nft flush ruleset")}, role: onHost},
+		{name: "power cut", hits: hitsPower, cause: cutPower, role: onMaster},
+		{name: "pod deleted", cause: deletePod, onset: 3 * time.Second, role: onHost},
+		{name: "firewall flush", cause: scriptFault("nft flush ruleset"), role: onHost},
 	}, 4)...)
 }
 

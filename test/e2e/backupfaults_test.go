@@ -104,7 +104,7 @@ func (c *cluster) damageData(t *testing.T, some []*node) {
 	}
 	ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(c.nodes[:3]...)...))
 	for _, n := range some {
-		for _, path := range strings.Fields(paths[n]) {
+		for path := range strings.FieldsSeq(paths[n]) {
 			ok(t, n.WriteFile(stepContext(t), path, []byte(strings.Repeat("no database ", 1000)), 0o600))
 		}
 	}

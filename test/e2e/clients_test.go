@@ -52,9 +52,9 @@ func (c *cluster) dynamicClient(ip string, from place, timeout time.Duration) dy
 
 func (c *cluster) restConfig(ip string, from place, timeout time.Duration) *rest.Config {
 	return &rest.Config{
-		Host:            fmt.Sprintf("https://%s:%d", ip, hosts.APIPort),
-		BearerToken:     c.kube.Token,
-		TLSClientConfig: rest.TLSClientConfig{CAData: c.kube.CA, CertData: c.kube.Cert, KeyData: c.kube.Key},
+		Host:        fmt.Sprintf("https://%s:%d", ip, hosts.APIPort),
+		BearerToken: c.kube.Token,
+		CAData:      c.kube.CA, CertData: c.kube.Cert, KeyData: c.kube.Key,
 		Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
 			return from.DialContext(ctx, network, address)
 		},

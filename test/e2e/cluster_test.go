@@ -297,7 +297,7 @@ func checkAdopted(t *testing.T, n1 *node) {
 	agent, err := n1.Run(stepContext(t), "systemctl", "show", "--property=ExecMainStartTimestampMonotonic", "--value", "relevo.service")
 	ok(t, err)
 	var restarts, since, relevo int64
-	for _, l := range strings.Fields(out) {
+	for l := range strings.FieldsSeq(out) {
 		fmt.Sscanf(l, "NRestarts=%d", &restarts)
 		fmt.Sscanf(l, "ActiveEnterTimestampMonotonic=%d", &since)
 	}

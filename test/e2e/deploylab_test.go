@@ -171,8 +171,7 @@ func (n *node) says(t *testing.T, args string) (string, int) {
 	t.Helper()
 	out, err := n.Script(within(t, 15*time.Minute), "relevo "+args+" 2>&1")
 	t.Logf("%s$ relevo %s\n%s", n.Name, args, out)
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return out, exit.ExitCode()
 	}
 	ok(t, err)

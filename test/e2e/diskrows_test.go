@@ -269,7 +269,7 @@ func (r *diskRound) zeroFiles(n *node, selection string) {
 	r.whileOff(n, func() {
 		files, err := n.ScriptOnDisk(stepContext(r.t), "find "+selection+" -type f -size +0 | grep .")
 		ok(r.t, err)
-		for _, file := range strings.Fields(files) {
+		for file := range strings.FieldsSeq(files) {
 			ok(r.t, n.ZeroFile(file))
 		}
 	})

@@ -201,8 +201,7 @@ func packageTests(t *testing.T, c *cluster) {
 				t.Errorf("the drop-in of %s is left on %s", u, m.Name)
 			}
 			_, err := m.Run(stepContext(t), "systemctl", "--quiet", "is-enabled", u)
-			var exit *exec.ExitError
-			if !errors.As(err, &exit) {
+			if _, ok := errors.AsType[*exec.ExitError](err); !ok {
 				t.Errorf("%s would start at the next boot of %s (%v)", u, m.Name, err)
 			}
 		}

@@ -131,7 +131,7 @@ func (h *Host) runsControlPlane(units []string) (runs, frozen bool) {
 		if u != Units[0] && h.isHotStandby() {
 			continue
 		}
-		for _, pid := range strings.Fields(string(procs)) {
+		for pid := range strings.FieldsSeq(string(procs)) {
 			comm, err := os.ReadFile("/proc/" + pid + "/comm")
 			name := strings.TrimSuffix(strings.TrimSpace(string(comm)), "-server") // a real k3s becomes k3s-server
 			if err == nil && (u != PodsUnit && name+".service" == u || u == PodsUnit && (name == "etcd" || name == "kube-apiserver")) {

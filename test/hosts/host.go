@@ -355,7 +355,7 @@ func (h *Host) initPID() (int, error) {
 		if err != nil {
 			continue
 		}
-		for _, s := range strings.Fields(string(text)) {
+		for s := range strings.FieldsSeq(string(text)) {
 			status, err := os.ReadFile("/proc/" + s + "/status")
 			if err == nil && strings.HasPrefix(string(status), "Name:\tsystemd\n") && isInit(string(status)) {
 				return strconv.Atoi(s)

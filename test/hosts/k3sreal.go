@@ -120,7 +120,7 @@ func k3sImages(ctx context.Context, out io.Writer, binary, standin string) ([]by
 		return nil, fmt.Errorf("put k3s-images.txt of the release beside %s: %w", binary, err)
 	}
 	dns, provisioner := image{name: "coredns"}, image{name: "local-path-provisioner"}
-	for _, ref := range strings.Fields(string(list)) {
+	for ref := range strings.FieldsSeq(string(list)) {
 		switch {
 		case strings.Contains(ref, "pause:"):
 			pause.refs = append(pause.refs, ref)

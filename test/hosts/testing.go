@@ -44,8 +44,7 @@ func OpenLab(t testing.TB, o Options) *Lab {
 		o.Log = user.log
 	}
 	l, err := New(t.Context(), o)
-	var skip *SkipError
-	if errors.As(err, &skip) {
+	if skip, ok := errors.AsType[*SkipError](err); ok {
 		t.Skip("SKIPPED: " + skip.Reason)
 	}
 	if err != nil {

@@ -100,7 +100,7 @@ func parse(cmd string, args []string) (*options, error) {
 		f.BoolVar(&o.disableAgent, "disable-agent", false, "")
 		known = nodeKeys + " " + serverKeys
 	}
-	for _, k := range strings.Fields(known) {
+	for k := range strings.FieldsSeq(known) {
 		name, bare := strings.CutSuffix(k, "!")
 		f.Var(unused{bare}, name, "")
 	}

@@ -55,12 +55,7 @@ func (h *Host) CopyRevision() uint64 {
 
 // HasRow reports whether a revision is in a datastore.
 func HasRow(rows []uint64, rev uint64) bool {
-	for _, r := range rows {
-		if r == rev {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(rows, rev)
 }
 
 // FreezeCopy stops the updates of the copy, and replaces its rows if some are given.

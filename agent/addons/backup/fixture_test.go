@@ -68,7 +68,7 @@ func TestFormats(t *testing.T) {
 			ours := peer.Keys{CACert: c.Files[archive.CACertFile], CAKey: c.Files[archive.CAKeyFile], Gossip: c.Files[archive.GossipFile]}
 			must(t, peer.Restore(filepath.Join(dir, "pki"), filepath.Join(dir, "gossip.key"), "new", ours, func(key []byte) error {
 				s, err := quorum.Restore(quorum.Config{Node: "new", Cluster: c.ClusterID, Dir: filepath.Join(dir, "raft"), Log: slog.New(slog.DiscardHandler)},
-					state.Saved, quorum.Restoration{Key: key, Saved: c.At, Recovery: quorum.Recovery{Lost: state.Candidates, At: c.At}})
+					state.Saved, quorum.Restoration{Key: key, Saved: c.At, Lost: state.Candidates, At: c.At})
 				if _, stays := s.Trust.Member("n4"); err == nil && (!stays || s.Holder != "new") {
 					t.Errorf("the agreement is %+v", s)
 				}

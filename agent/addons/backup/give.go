@@ -105,10 +105,9 @@ func countUserObjects(keys []string) *int64 {
 func (k *Keeper) contents(ctx context.Context, own bool, by string) (archive.Contents, error) {
 	cfg := k.Cluster.Live.Load()
 	cp := cfg.Candidate.ControlPlane
-	c := archive.Contents{Files: map[string][]byte{archive.ConfigFile: k.configText()}, Manifest: archive.Manifest{
+	c := archive.Contents{Files: map[string][]byte{archive.ConfigFile: k.configText()},
 		Cluster: k.Cluster.Identity.Cluster(), ClusterID: k.Cluster.Identity.ClusterID(), Relevo: k.Cluster.Version,
-		Kind: string(cp.Kind), Datastore: string(cp.Datastore.Kind), Node: k.node, KubernetesNode: k.Cluster.KubernetesNode(),
-	}}
+		Kind: string(cp.Kind), Datastore: string(cp.Datastore.Kind), Node: k.node, KubernetesNode: k.Cluster.KubernetesNode()}
 	identity, err := k.Host.Saver.Identity(own)
 	if err != nil {
 		return c, err

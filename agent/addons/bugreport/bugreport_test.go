@@ -51,7 +51,7 @@ func TestHangingSourcesCostOnlyTheirFiles(t *testing.T) {
 			<-ctx.Done()
 			return "a part", nil
 		}
-		c := collector{settings: settings{redactor: newRedactor(nil)}}
+		c := collector{redactor: newRedactor(nil)}
 		begin := time.Now()
 		files := c.readAll(t.Context(), []source{{"a", hang}, {"b", hang}, {"c", slow}})
 		if files[0].Missing != errTimeLimit.Error() || files[2].Text != "a part" {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 )
 
 // HostAddress returns the first IPv4 address of an interface that other hosts can reach. With
@@ -31,10 +32,8 @@ func HostAddress(name string) (device string, addr netip.Addr, err error) {
 		return "", netip.Addr{}, fmt.Errorf("look at the interfaces: %w", err)
 	}
 	for _, i := range all {
-		for _, a := range hostAddresses(i) {
-			if a == addr {
-				return i.Name, addr, nil
-			}
+		if slices.Contains(hostAddresses(i), addr) {
+			return i.Name, addr, nil
 		}
 	}
 	return "", netip.Addr{}, fmt.Errorf("no interface has the address %s of the default route", addr)

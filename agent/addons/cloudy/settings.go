@@ -89,7 +89,7 @@ func (r *reader) settings() Settings {
 			r.problem("PUBLIC_IP=%.40q is not an IPv4 address", ip)
 		}
 	}
-	for _, b := range strings.Fields(r.vars["EXECUTE_IN"] + " " + r.vars["DATABASE"]) {
+	for b := range strings.FieldsSeq(r.vars["EXECUTE_IN"] + " " + r.vars["DATABASE"]) {
 		if b != "none" && !slices.Contains(s.Backends, b) {
 			s.Backends = append(s.Backends, b)
 		}
@@ -102,7 +102,7 @@ func (r *reader) settings() Settings {
 			r.problem("SERF_BIND=%.40q is not a port", p)
 		}
 	}
-	for _, a := range strings.Fields(r.vars["SERF_JOIN"]) {
+	for a := range strings.FieldsSeq(r.vars["SERF_JOIN"]) {
 		if full, err := withPort(a); err == nil {
 			s.Ring.Join = append(s.Ring.Join, full)
 		} else {

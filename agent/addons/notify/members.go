@@ -90,7 +90,7 @@ func parseMember(g gossip.Member, trusted bool) member {
 	parts := strings.SplitN(g.Tags[cluster.TagNotify]+"..", ".", 4)
 	has := func(flag string) bool { return strings.Contains(parts[0], flag) }
 	absence := cluster.GossipedAbsence(g.Tags)
-	return member{trusted: trusted, diskFailed: cluster.DiskFailed(g), hooks: trusted && has(flagHooks), book: parts[1], ledger: parts[2], Member: alert.Member{
+	return member{trusted: trusted, diskFailed: cluster.DiskFailed(g), hooks: trusted && has(flagHooks), book: parts[1], ledger: parts[2],
 		Node:      g.Node,
 		Lost:      g.Status == gossip.Failed,
 		Unheard:   g.Tags[cluster.TagVersion] == "",
@@ -100,8 +100,7 @@ func parseMember(g gossip.Member, trusted bool) member {
 		Stopping:  absence.Begun,
 		Reboots:   absence.Reason == cluster.HostReboots,
 		Sends:     has(flagSends),
-		Connected: has(flagConnected),
-	}}
+		Connected: has(flagConnected)}
 }
 
 func forDecision(members []member) []alert.Member {

@@ -31,14 +31,14 @@ type shop struct {
 }
 
 func gitea() api.App {
-	return api.App{Name: "gitea", State: api.AppAvailable, AppInfo: api.AppInfo{
+	return api.App{Name: "gitea", State: api.AppAvailable,
 		Title: api.Words{"en": "Gitea"}, Version: "1.24", Icon: "M6 3v12a3 3 0 1 0 .01 0M18 3a3 3 0 1 0 .01 0M18 9c0 6-9 3-12 6",
 		About: api.Words{"en": "Keep code and its history.", "es": "Guarda código y su historia.", "ca": "Desa codi i la seva història."},
 		Questions: []api.AppQuestion{
 			{Key: "USER", Type: api.AskName, Label: api.Words{"en": "First account", "es": "Primera cuenta", "ca": "Primer compte"}, Default: "ada", Once: true},
 			{Key: "PASSWORD", Type: api.AskPassword, Label: api.Words{"en": "Password", "es": "Contraseña", "ca": "Contrasenya"}, Once: true},
 			{Key: "OPEN", Type: api.AskBool, Label: api.Words{"en": "Anybody may register"}, Default: "true"},
-		}}}
+		}}
 }
 
 // installed returns an application on pi1 with a copy on pi2.

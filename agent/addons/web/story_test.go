@@ -142,7 +142,7 @@ func TestPageOutlivesItsStorage(t *testing.T) {
 func TestPageFitsTheScreen(t *testing.T) {
 	answers := crowd(3, 7)
 	answers["status"].(api.Status).Master.APIURL = "https://192.168.100.100:6443"
-	answers["health/day"].(api.Days).Nodes["pi1"] = health.Day{Series: health.Series{Load: []health.Value{health.Of(1)}}}
+	answers["health/day"].(api.Days).Nodes["pi1"] = health.Day{Load: []health.Value{health.Of(1)}}
 	b, _, _ := open(t, answers)
 	atAllWidths := func(script string) {
 		t.Helper()

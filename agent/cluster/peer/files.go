@@ -168,7 +168,7 @@ func ReadGossipKeys(path string) ([][]byte, error) {
 		return nil, fmt.Errorf("the gossip key: %w", err)
 	}
 	var keys [][]byte
-	for _, line := range bytes.Fields(b) {
+	for line := range bytes.FieldsSeq(b) {
 		key, err := base64.StdEncoding.DecodeString(string(line))
 		if err != nil || len(key) != gossipKeySize || len(keys) >= maxGossipKeys {
 			return nil, fmt.Errorf("the gossip key %s is not %d bytes in base64: copy it from another member", path, gossipKeySize)

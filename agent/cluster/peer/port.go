@@ -112,7 +112,7 @@ func Listen(cfg PortConfig) (*Port, error) {
 		handshakes: map[route]*handshake{}, spares: map[route]chan net.Conn{}, late: map[string]int{}}
 	p.life, p.end = context.WithCancel(context.Background())
 	p.raft = &RaftLayer{port: p, accepted: make(chan net.Conn), done: make(chan struct{})}
-	p.clients = &clientListener{chanListener: chanListener{addr: cfg.Listener.Addr(), conns: make(chan net.Conn), done: make(chan struct{})}}
+	p.clients = &clientListener{addr: cfg.Listener.Addr(), conns: make(chan net.Conn), done: make(chan struct{})}
 	p.server = &http.Server{
 		Handler:           http.HandlerFunc(p.serveUnlessClosed),
 		ReadHeaderTimeout: lateLimit, // counts from the handshake, which may have outlived its caller

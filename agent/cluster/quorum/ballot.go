@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -177,9 +178,7 @@ func (b *ballot) tryPut(key string, val []byte) error {
 	}
 	previous := b.data.Stable
 	b.data.Stable = make(map[string][]byte, len(previous)+2)
-	for k, v := range previous {
-		b.data.Stable[k] = v
-	}
+	maps.Copy(b.data.Stable, previous)
 	b.data.Stable[key] = val
 	if key == keyVotedFor && b.stagedVoteTerm != nil {
 		b.data.Stable[keyVoteTerm] = b.stagedVoteTerm

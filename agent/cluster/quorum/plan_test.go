@@ -13,7 +13,7 @@ import (
 // peers: flags after a colon: v wants to vote, c candidate, a away for long, y young, or away for a moment, s wants
 // to vote soon.
 func servers(words string) (out []Server) {
-	for _, w := range strings.Fields(words) {
+	for w := range strings.FieldsSeq(words) {
 		name, non := strings.CutSuffix(w, "-")
 		out = append(out, Server{name, !non})
 	}
@@ -21,7 +21,7 @@ func servers(words string) (out []Server) {
 }
 
 func peers(words string) (out []Peer) {
-	for _, w := range strings.Fields(words) {
+	for w := range strings.FieldsSeq(words) {
 		name, flags, _ := strings.Cut(w, ":")
 		p := Peer{Node: name, WantsVoter: strings.Contains(flags, "v"), Candidate: strings.Contains(flags, "c"), Away: strings.Contains(flags, "a"), WantsVoteSoon: strings.Contains(flags, "s"), StableFor: time.Hour}
 		if strings.Contains(flags, "y") {

@@ -454,7 +454,7 @@ func TestNoHeartbeatFastPath(t *testing.T) {
 			r.Respond(&raft.AppendEntriesResponse{Term: 9, Success: true}, nil)
 		}()
 		var resp raft.AppendEntriesResponse
-		beat := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte("a")}, Term: 9}
+		beat := &raft.AppendEntriesRequest{Addr: []byte("a"), Term: 9}
 		if err := a.AppendEntries("b", "b", beat, &resp); err != nil || resp.Term != 9 {
 			t.Errorf("%+v, %v", resp, err)
 		}

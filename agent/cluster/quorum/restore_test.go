@@ -28,7 +28,7 @@ func TestRestore(t *testing.T) {
 		for _, n := range lost {
 			c.kill(n)
 		}
-		s, err := Restore(c.config("n5", false), saved, Restoration{Key: key(5), Recovery: Recovery{Lost: lost, Machine: 7, By: "ann@n5", Why: "a fire", At: time.Unix(1, 0).UTC()}})
+		s, err := Restore(c.config("n5", false), saved, Restoration{Key: key(5), Lost: lost, Machine: 7, By: "ann@n5", Why: "a fire", At: time.Unix(1, 0).UTC()})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -51,8 +51,8 @@ func TestRestoreAgain(t *testing.T) {
 	backups := map[time.Time]uint64{night: 5, night.Add(-30 * 24 * time.Hour): 2}
 	for first, termThen := range backups {
 		for second, term := range backups {
-			one := Restoration{Saved: first, Recovery: Recovery{At: night.Add(time.Hour)}}
-			other := Restoration{Saved: second, Recovery: Recovery{At: night.Add(time.Hour + time.Minute)}}
+			one := Restoration{Saved: first, At: night.Add(time.Hour)}
+			other := Restoration{Saved: second, At: night.Add(time.Hour + time.Minute)}
 			if a, b := one.raisedCounter(termThen, recoveryTermJump, 1), other.raisedCounter(term, recoveryTermJump, 1); b <= a {
 				t.Errorf("term %d of the backup of %v follows term %d of that of %v", b, second, a, first)
 			}

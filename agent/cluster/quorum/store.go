@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"github.com/hashicorp/go-hclog"
@@ -142,8 +143,8 @@ func (s *store) checkSnapshots(b *ballot) error {
 // Close closes everything, the lock last.
 func (s *store) Close() error {
 	var err error
-	for i := len(s.closers) - 1; i >= 0; i-- {
-		err = errors.Join(err, s.closers[i].Close())
+	for _, closer := range slices.Backward(s.closers) {
+		err = errors.Join(err, closer.Close())
 	}
 	s.closers = nil
 	return err

@@ -53,7 +53,7 @@ func (q *Quorum) GiveVoteTo(ctx context.Context, node string) error {
 	// leader, and that time would come out of its lease.
 	s := q.voterEntry(node)
 	self := []byte(q.cfg.Node)
-	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: self, Addr: self}}
+	request := &raft.TimeoutNowRequest{ProtocolVersion: raft.ProtocolVersionMax, ID: self, Addr: self}
 	if err := q.transport.TimeoutNow(s.ID, s.Address, request, &raft.TimeoutNowResponse{}); err != nil {
 		q.log.Info("the new voter elects itself a moment later", "node", node, "err", err)
 	}

@@ -40,8 +40,7 @@ func readSmallFile(path string) ([]byte, error) {
 
 // withoutPath returns the cause of a file error. The caller names the path itself.
 func withoutPath(err error) error {
-	var p *fs.PathError
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		return p.Err
 	}
 	return err

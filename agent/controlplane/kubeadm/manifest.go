@@ -125,8 +125,7 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 func Parse(text []byte, component string) (Pod, error) {
 	var file manifest
 	if err := yaml.Unmarshal(text, &file); err != nil {
-		var typeErr *yaml.TypeError
-		if errors.As(err, &typeErr) { // its full text names relevo's Go types, on several lines
+		if typeErr, ok := errors.AsType[*yaml.TypeError](err); ok { // its full text names relevo's Go types, on several lines
 			what, _, _ := strings.Cut(typeErr.Errors[0], " into ")
 			err = errors.New(what)
 		}

@@ -62,8 +62,7 @@ func TestLocalizeAsKubeadm(t *testing.T) {
 		t.Skip("SKIPPED: kubeadm changes its root directory, which needs root")
 	}
 	programs, err := hosts.Kubernetes(t.Context(), os.Stderr)
-	var skip *hosts.SkipError
-	if errors.As(err, &skip) {
+	if skip, ok := errors.AsType[*hosts.SkipError](err); ok {
 		t.Skip("SKIPPED: " + skip.Reason)
 	}
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sort"
 	"strconv"
@@ -238,9 +239,7 @@ func (r *Runner) Runs() map[string]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	out := map[string]int{}
-	for k, n := range r.runs {
-		out[k] = n
-	}
+	maps.Copy(out, r.runs)
 	return out
 }
 

@@ -8,18 +8,16 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"relevo.dev/relevo/agent/replica/lost"
 )
 
 // TestPurgeFindsOpenEntries holds the package's script, which depends on the order of the keys, to the real entries.
 func TestPurgeFindsOpenEntries(t *testing.T) {
 	script, errScript := os.ReadFile("../../../packaging/postrm")
 	ledger, errLedger := json.Marshal([]entry{
-		{Kept: lost.Kept{Path: "open", Term: 2}, Objects: 1},
-		{Kept: lost.Kept{Path: "acknowledged", Term: 3}, Objects: 2, Acknowledged: true},
-		{Kept: lost.Kept{Path: "noise", Term: 4}},
-		{Kept: lost.Kept{Path: "rewound", Term: 5, Rewound: true}, Objects: 10},
+		{Path: "open", Term: 2, Objects: 1},
+		{Path: "acknowledged", Term: 3, Objects: 2, Acknowledged: true},
+		{Path: "noise", Term: 4},
+		{Path: "rewound", Term: 5, Rewound: true, Objects: 10},
 	})
 	dir := t.TempDir()
 	if err := errors.Join(errScript, errLedger, os.WriteFile(filepath.Join(dir, "losses.json"), ledger, 0o600)); err != nil {

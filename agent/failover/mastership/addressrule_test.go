@@ -52,7 +52,7 @@ func TestStandbyClaim(t *testing.T) {
 }
 
 var (
-	asStandby = addressClaim{standbyClaim: standbyClaim{missesMaster: true}}
+	asStandby = addressClaim{missesMaster: true}
 	asBooted  = addressClaim{lastMaster: true}
 	asLapsed  = addressClaim{lastMaster: true, mayRun: true}
 )

@@ -136,7 +136,7 @@ func TestProposalNotTaken(t *testing.T) {
 			return fmt.Errorf("agreeing on %s: %w", cmd.Op, quorum.ErrNotTaken)
 		}})
 		for range 20 { // n1 is silent, and n3 has all that it had
-			c.post(t.Context(), lease.Reported{CandidateReport: lease.CandidateReport{Node: "n3", Machine: 3, Ready: true, Revision: 100}})
+			c.post(t.Context(), lease.Reported{Node: "n3", Machine: 3, Ready: true, Revision: 100})
 			time.Sleep(time.Second)
 		}
 		if n := tried.Load(); n < 10 || n > 100 {

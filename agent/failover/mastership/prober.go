@@ -95,8 +95,7 @@ func (p *prober) getReadyz(ctx context.Context, target string) error {
 	}
 	res, err := p.client.Do(req)
 	if err != nil {
-		var u *url.Error
-		if errors.As(err, &u) {
+		if u, ok := errors.AsType[*url.Error](err); ok {
 			err = u.Err // without the URL, which the caller knows
 		}
 		return err

@@ -144,7 +144,7 @@ func (m *Mover) updateLosses(ctx context.Context, client Kubernetes, change func
 	object := kube.APIConfigMap{
 		APIVersion: "v1",
 		Kind:       "ConfigMap",
-		ObjectMeta: kube.ObjectMeta{Name: recordName},
+		Name:       recordName,
 		Data:       map[string]string{recordKey: string(text)},
 	}
 	if err := client.Apply(ctx, recordPath, object); err != nil {

@@ -14,8 +14,7 @@ import (
 // inspectSpace checks whether a takeover would have room on the disk, while there is time to make some.
 func inspectSpace(ctx context.Context, d host.Data) []controlplane.Obstacle {
 	err := d.CheckSpace(ctx)
-	var missing host.MissingDirError
-	if errors.As(err, &missing) {
+	if missing, ok := errors.AsType[host.MissingDirError](err); ok {
 		advice := "mount its disk; if it was deleted: `sudo mkdir -p " + string(missing) + "`"
 		return []controlplane.Obstacle{{Blocks: true, Gone: true, What: missing.Error(), Do: advice}}
 	}

@@ -95,7 +95,7 @@ func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
 			break
 		}
 		if machine != 0 { // first, so that one change of the set records all roles
-			deliver(lease.Stored{Confirmer: lease.Confirmer{Node: from, Run: machine}, Revision: int64(binary.BigEndian.Uint64(message[16:]))})
+			deliver(lease.Stored{Node: from, Run: machine, Revision: int64(binary.BigEndian.Uint64(message[16:]))})
 		}
 		if !deliver(lease.Offered{Confirmer: confirmer, Revision: revision}) {
 			refuse(fmt.Sprintf("%s does not serve term %d", g.cluster.Config.Node, term))

@@ -16,7 +16,7 @@ const addressTable = "relevo_address"
 var (
 	// guardChain runs after source NAT, so it also sees a pod's replies to a client of the virtual IP.
 	guardChain = &nftables.Chain{Table: &nftables.Table{Family: nftables.TableFamilyIPv4, Name: addressTable}, Name: "postrouting",
-		Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource + 10)}
+		Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPostrouting, Priority: new(*nftables.ChainPriorityNATSource + 10)}
 	arpGuardChain = &nftables.Chain{Table: &nftables.Table{Family: nftables.TableFamilyARP, Name: addressTable}, Name: "output",
 		Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookRef(arpOutputHook), Priority: nftables.ChainPriorityFilter}
 	guardChains = []*nftables.Chain{guardChain, arpGuardChain}

@@ -25,7 +25,7 @@ const arpOutputHook = 1 // NF_ARP_OUT
 
 var (
 	// fenceChain runs after the gate's chains, so it also drops a packet that leaves the gate's queue too late.
-	fenceChain    = outputChain(fenceTable, "output", nftables.ChainPriorityRef(*nftables.ChainPriorityRaw+2))
+	fenceChain    = outputChain(fenceTable, "output", new(*nftables.ChainPriorityRaw+2))
 	arpFenceChain = &nftables.Chain{Table: arpFenceTable, Name: "output", Type: nftables.ChainTypeFilter,
 		Hooknum: nftables.ChainHookRef(arpOutputHook), Priority: nftables.ChainPriorityFilter}
 	fenceChains = []*nftables.Chain{fenceChain, arpFenceChain}

@@ -62,7 +62,7 @@ func addLink(t *testing.T, link netlink.Link, n byte) (sends func() bool) {
 	t.Helper()
 	must(t, netlink.LinkAdd(link))
 	if veth, ok := link.(*netlink.Veth); ok {
-		must(t, netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: veth.PeerName}}))
+		must(t, netlink.LinkSetUp(&netlink.Device{Name: veth.PeerName}))
 	}
 	must(t, netlink.LinkSetARPOff(link))
 	must(t, netlink.LinkSetUp(link))
@@ -81,7 +81,7 @@ func TestHostFenceAndChangingCards(t *testing.T) {
 		return
 	}
 	veth := func(name string) netlink.Link {
-		return &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: name}, PeerName: name + "-peer"}
+		return &netlink.Veth{Name: name, PeerName: name + "-peer"}
 	}
 	own := netip.MustParseAddr("192.0.2.1")
 	card := veth("eth0")
@@ -93,7 +93,7 @@ func TestHostFenceAndChangingCards(t *testing.T) {
 	must(t, netlink.LinkDel(card))
 	card = veth("eth0")
 	reset := addLink(t, card, 2)
-	plugged := addLink(t, &netlink.Macvlan{LinkAttrs: netlink.LinkAttrs{Name: "eth1", ParentIndex: card.Attrs().Index}}, 3)
+	plugged := addLink(t, &netlink.Macvlan{Name: "eth1", ParentIndex: card.Attrs().Index}, 3)
 	pod := addLink(t, veth("pod"), 4)
 	if reset() || plugged() || !pod() {
 		t.Errorf("heard on a card that was reset: %v, on a new one: %v, by a pod: %v", reset(), plugged(), pod())
@@ -106,7 +106,7 @@ func TestHostFenceAndChangingCards(t *testing.T) {
 	}
 
 	must(t, HostFenceCovers([]netip.Addr{own, own.Next()}))
-	addLink(t, &netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: "tunnel"}, VxlanId: 1}, 5)
+	addLink(t, &netlink.Vxlan{Name: "tunnel", VxlanId: 1}, 5)
 	if HostFenceCovers([]netip.Addr{netip.MustParseAddr("192.0.5.2")}) == nil {
 		t.Error("a member behind a tunnel is accepted")
 	}

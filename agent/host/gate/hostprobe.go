@@ -74,7 +74,7 @@ func ProbeHostFence() error {
 			blockedPort = 2049
 		)
 		fence := HostFence{Cards: []Card{{"lo", loopbackIndex}}, LAN: "lo", Ports: []uint16{allowedPort}}
-		if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: loopbackIndex}}); err != nil {
+		if err := netlink.LinkSetUp(&netlink.Device{Index: loopbackIndex}); err != nil {
 			return fmt.Errorf("%w: %w", ErrNotProbed, err)
 		}
 		const now = 0 // as the deadline, it closes the fence at once

@@ -95,7 +95,7 @@ func addOrphanResets(conn *nftables.Conn, ports []uint16) error {
 // resetChain describes the chain of table that rewrites packets into resets. It runs after holdChain, so it also sees a
 // packet that is released from the queue.
 func resetChain(table *nftables.Table) *nftables.Chain {
-	return outputChain(table, "stopped", nftables.ChainPriorityRef(*nftables.ChainPriorityRaw+1))
+	return outputChain(table, "stopped", new(*nftables.ChainPriorityRaw+1))
 }
 
 // addReset adds two rules for the packets that satisfy match. The first sets their TCP flags to RST and ACK; the kernel

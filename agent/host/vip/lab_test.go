@@ -73,7 +73,7 @@ func (h *labHost) configure() {
 		if h.link, err = netlink.LinkByName("eth0"); err != nil {
 			return err
 		}
-		loopback := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: loopbackIndex}}
+		loopback := &netlink.Device{Index: loopbackIndex}
 		return errors.Join(netlink.LinkSetUp(loopback), netlink.LinkSetUp(h.link), netlink.AddrAdd(h.link, addr(h.ip.String()+"/16")))
 	})
 }

@@ -468,7 +468,7 @@ func TestUnits(t *testing.T) {
 	if s := read("relevo-packet.socket"); !strings.Contains(s, "\nListenStream="+SocketPath+"\n") || !strings.Contains(s, "\nSocketMode=0600\n") {
 		t.Error("the socket is not where the agent looks for it, or everybody's")
 	}
-	for _, l := range strings.Split(read("relevo.service"), "\n") {
+	for l := range strings.SplitSeq(read("relevo.service"), "\n") {
 		if !strings.HasPrefix(l, "#") && (strings.Contains(l, "AF_PACKET") || strings.Contains(l, "NET_RAW")) {
 			t.Errorf("the agent does not need %s", l)
 		}

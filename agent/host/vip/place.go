@@ -180,7 +180,7 @@ func (a *Address) applyChanges(changes []addrChange, lifetime uint32) error {
 // no error.
 func (a *Address) applyChange(change addrChange, lifetime uint32) error {
 	if !change.add {
-		err := netlink.AddrDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: change.index}}, &netlink.Addr{IPNet: &net.IPNet{IP: a.IP().AsSlice(), Mask: net.CIDRMask(change.bits, 32)}})
+		err := netlink.AddrDel(&netlink.Device{Index: change.index}, &netlink.Addr{IPNet: &net.IPNet{IP: a.IP().AsSlice(), Mask: net.CIDRMask(change.bits, 32)}})
 		if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.ENODEV) {
 			return fmt.Errorf("remove the virtual IP %v from %s: %w", a.IP(), interfaceName(change.index), err)
 		}
@@ -189,7 +189,7 @@ func (a *Address) applyChange(change addrChange, lifetime uint32) error {
 	msg := nl.NewIfAddrmsg(unix.AF_INET)
 	msg.Index = uint32(change.index)
 	msg.Prefixlen = uint8(change.bits)
-	life := nl.IfaCacheInfo{IfaCacheinfo: unix.IfaCacheinfo{Valid: lifetime}} // a preferred lifetime of 0 marks it as deprecated
+	life := nl.IfaCacheInfo{Valid: lifetime} // a preferred lifetime of 0 marks it as deprecated
 	// netlink.AddrAdd cannot be used: its lifetimes are of type int, and permanent does not fit into that on ARMv6.
 	req := nl.NewNetlinkRequest(unix.RTM_NEWADDR, unix.NLM_F_CREATE|unix.NLM_F_REPLACE|unix.NLM_F_ACK)
 	req.AddData(msg)

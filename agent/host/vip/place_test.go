@@ -25,7 +25,7 @@ func addr(cidr string) *netlink.Addr {
 // viewOf makes a view of a host. addrs are link:address, in the kernel's order; "old" follows an
 // address without a mark, as an older relevo or kube-vip adds it, and "sec" one that is secondary.
 func viewOf(vip netip.Addr, addrs string) (v snapshot) {
-	for _, f := range strings.Fields(addrs) {
+	for f := range strings.FieldsSeq(addrs) {
 		link, cidr, _ := strings.Cut(f, ":")
 		cidr, old := strings.CutSuffix(cidr, "old")
 		cidr, secondary := strings.CutSuffix(cidr, "sec")
@@ -143,7 +143,7 @@ func lies(t *testing.T, a *Address, does, own string, was []fault) {
 		t.Error(err)
 	}
 	for i, turn := range strings.Split(does, "|") {
-		for _, step := range strings.Fields(turn) {
+		for step := range strings.FieldsSeq(turn) {
 			change := map[byte]func(netlink.Link, *netlink.Addr) error{'+': netlink.AddrAdd, '-': netlink.AddrDel, '=': netlink.AddrReplace}[step[0]]
 			if err := change(l, leased(step[1:])); err != nil {
 				t.Errorf("%s: %v", step, err)

@@ -86,7 +86,7 @@ func hosts(t *testing.T) [2]func(func()) {
 	})
 	defer unix.Close(ns)
 	run[0](func() {
-		must(netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}, PeerName: "eth1"}))
+		must(netlink.LinkAdd(&netlink.Veth{Name: "eth0", PeerName: "eth1"}))
 		peer, err := netlink.LinkByName("eth1")
 		must(err)
 		must(netlink.LinkSetNsFd(peer, ns))

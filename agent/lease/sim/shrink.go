@@ -41,9 +41,7 @@ func Shrink(cfg Config, fails func(Config) bool) Config {
 		c := cfg
 		c.Keep = slices.Clone(cfg.Keep)
 		c.Part = map[int]uint{}
-		for i, p := range cfg.Part {
-			c.Part[i] = p
-		}
+		maps.Copy(c.Part, cfg.Part)
 		change(&c)
 		for k := range uint64(tries) {
 			c.Luck = cfg.Luck + k
@@ -164,7 +162,7 @@ func (cfg Config) String() string {
 // Parse reads the line that [Config.String] returned.
 func Parse(s string) (cfg Config, err error) {
 	cfg.Faults = -1
-	for _, field := range strings.Split(s, ",") {
+	for field := range strings.SplitSeq(s, ",") {
 		key, value, _ := strings.Cut(field, "=")
 		list := strings.FieldsFunc(value, func(r rune) bool { return r == '+' })
 		var fieldErr error

@@ -12,8 +12,8 @@ func TestScheduleInOneLine(t *testing.T) {
 	for _, cfg := range []Config{
 		config(7),
 		{Seed: 1, Length: time.Hour, Faults: 40, TTL: 3 * time.Second, Calm: time.Second, Loss: 0.05, NoWatch: true, NoExecCondition: true, NoStartMargin: true, NoConfirm: true, Only: []string{"host frozen", "one way"},
-			Smaller: Smaller{Keep: []int{1, 12}, Part: map[int]uint{12: 3}, Sooner: 4 * time.Second, Until: time.Minute, Hosts: 4, OneTime: true, Luck: 3}},
-		{Seed: 2, Length: time.Minute, Faults: -1, Smaller: Smaller{Keep: []int{}}},
+			Keep: []int{1, 12}, Part: map[int]uint{12: 3}, Sooner: 4 * time.Second, Until: time.Minute, Hosts: 4, OneTime: true, Luck: 3},
+		{Seed: 2, Length: time.Minute, Faults: -1, Keep: []int{}},
 	} {
 		got, err := Parse(cfg.String())
 		if err != nil || !reflect.DeepEqual(got, cfg) {

@@ -228,7 +228,7 @@ func (n *node) updateReplica(master *node, data *row) {
 // confirmTo tells the master of term which revision this standby's replica has in memory, and which on its disk. If a
 // lasting write is not on the disk yet, it flushes the replica and then tells the master again.
 func (n *node) confirmTo(master *node, term uint64) {
-	offered := lease.Offered{Confirmer: lease.Confirmer{Node: n.name, Run: n.store.replicaRun}, Revision: n.replica.head()}
+	offered := lease.Offered{Node: n.name, Run: n.store.replicaRun, Revision: n.replica.head()}
 	stored := lease.Stored{Confirmer: n.asStorer(), Revision: n.replica.head()}
 	if data := n.replica; data.lastingHead() > n.replicaOnDisk.lastingHead() {
 		stored.Revision = n.replicaOnDisk.head()

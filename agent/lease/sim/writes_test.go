@@ -103,7 +103,7 @@ var powerCuts = family{
 	exact: true,
 	config: func(seed uint64) Config {
 		return Config{Seed: seed, Length: 3 * time.Minute, Calm: 30 * time.Second, Faults: 2 + int(seed%14), Writes: true, Cards: true,
-			Smaller: Smaller{Hosts: 3 + int(seed%2)}, Only: []string{"power cut", "blackout", "late boot", "card busy", "isolated", "agent killed", "switchover"}}
+			Hosts: 3 + int(seed%2), Only: []string{"power cut", "blackout", "late boot", "card busy", "isolated", "agent killed", "switchover"}}
 	},
 	promise: func(_ Config, r Result) error {
 		if len(r.Lost) > 0 && !r.Misled {

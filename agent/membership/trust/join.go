@@ -193,8 +193,7 @@ func (r *Registrar) handleAdmit(ctx context.Context, from string, in admitReques
 		return admitReply{}, fmt.Errorf("the former %s still gets the replicated state, which a guest must not get: that ends within seconds", in.Node)
 	}
 	err := r.cluster.Quorum.Apply(ctx, quorum.Admit(in.Token, in.Node, in.Key))
-	var bad *quorum.TokenError
-	if errors.As(err, &bad) {
+	if bad, ok := errors.AsType[*quorum.TokenError](err); ok {
 		return admitReply{Code: string(bad.Code), Why: bad.Why}, nil
 	}
 	if former, _ := t.Member(in.Node); err == nil && string(former.Key) != string(in.Key) {

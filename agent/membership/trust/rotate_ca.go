@@ -293,7 +293,7 @@ func (r *Registrar) caProgress(ctx context.Context, t quorum.Trust) string {
 // caRotation returns the progress of a change of the CA for `relevo rotate status`.
 func (r *Registrar) caRotation(ctx context.Context, s quorum.State) api.CARotation {
 	t := s.Trust
-	out := api.CARotation{RotationStep: api.RotationStep{Stage: t.CA.Stage, Stages: caStages}, CA: r.cluster.Identity.IssuingCA()}
+	out := api.CARotation{Stage: t.CA.Stage, Stages: caStages, CA: r.cluster.Identity.IssuingCA()}
 	if t.CA.Stage == 0 {
 		return out
 	}

@@ -269,7 +269,7 @@ func TestDatastore(t *testing.T) {
 		c := etcdtest.NewTLS(t)
 		s := etcdtest.Start(t, program, dir, "n1", c)
 		s.Put("/registry/a", "1", "")
-		d := &Datastore{Dir: dir, Endpoint: Endpoint{URL: s.URL, CAFile: c.CA, CertFile: c.Cert, KeyFile: c.Key}}
+		d := &Datastore{Dir: dir, URL: s.URL, CAFile: c.CA, CertFile: c.Cert, KeyFile: c.Key}
 		r, err := d.Open(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -52,7 +52,7 @@ func TestMaintenance(t *testing.T) {
 		follow(t, r, c)
 
 		s.Put("/registry/old", "1", "")
-		asked := Datastore{Endpoint: Endpoint{URL: s.URL}}
+		asked := Datastore{URL: s.URL}
 		before, _ := asked.Alarms(t.Context())
 		s.Call("/v3/maintenance/alarm", map[string]any{"action": "ACTIVATE", "alarm": "NOSPACE"})
 		if got, err := asked.Alarms(t.Context()); err != nil || len(before) > 0 || !strings.Contains(fmt.Sprint(got), "NOSPACE") {
@@ -94,7 +94,7 @@ func TestUsers(t *testing.T) {
 		} {
 			s.Call("/v3/auth/"+call.path, call.request)
 		}
-		r, err := (&Datastore{Dir: dir, Endpoint: Endpoint{URL: s.URL}}).Open(t.Context())
+		r, err := (&Datastore{Dir: dir, URL: s.URL}).Open(t.Context())
 		if err == nil {
 			_, err = r.Marks(t.Context())
 		}

@@ -218,7 +218,7 @@ func TestScannerReadsCertificates(t *testing.T) {
 func TestTemporary(t *testing.T) {
 	for name, want := range map[string]bool{".dynamic-cert.json2163911087": true, "ca.key.tmp": true, "token~": true, "ca.crt.new": true, "sedA1b2C3": true,
 		"dynamic-cert.json": false, "server-ca.key": false, "token": false, "ca.key.old": false} {
-		if got := (VanishedFile{Entry: Entry{Path: "/tls/" + name}}).IsTemporary(); got != want {
+		if got := (VanishedFile{Path: "/tls/" + name}).IsTemporary(); got != want {
 			t.Errorf("%s: %v", name, got)
 		}
 	}

@@ -91,8 +91,7 @@ func diskUsage(path string) (bytes int64) {
 func toRemove(list []Datastore, limit int64) (remove []Datastore) {
 	var terms int
 	var keptBytes int64
-	for i := len(list) - 1; i >= 0; i-- {
-		store := list[i]
+	for i, store := range slices.Backward(list) {
 		lastOfTerm := i == len(list)-1 || list[i+1].Term != store.Term
 		firstOfTerm := i == 0 || list[i-1].Term != store.Term
 		if lastOfTerm {

@@ -20,7 +20,7 @@ func TestSurplus(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var list []Datastore
-			for _, f := range strings.Fields(tt.have) {
+			for f := range strings.FieldsSeq(tt.have) {
 				var a Datastore
 				if _, err := fmt.Sscanf(f, "%d-%d:%d", &a.Term, &a.N, &a.Bytes); err != nil {
 					t.Fatal(err)

@@ -91,7 +91,9 @@ const lookUpBatch = 64
 // counted, unless opt.All is set. With ErrDamaged, the report has what could be read.
 func Diff(ctx context.Context, found Found, old Kept, opt Options) (Report, error) {
 	d := diffRun{
-		Report:        Report{Kept: old, PresentPath: found.PresentPath, store: found.store},
+		Kept:          old,
+		PresentPath:   found.PresentPath,
+		store:         found.store,
 		opt:           opt,
 		index:         map[string]int{},
 		routineWrites: map[string]int64{},

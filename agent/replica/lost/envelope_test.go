@@ -12,7 +12,7 @@ import (
 // stored returns a value as the API server stores it.
 func stored(t testing.TB, apiVersion, kind string, raw []byte) []byte {
 	t.Helper()
-	u := runtime.Unknown{TypeMeta: runtime.TypeMeta{APIVersion: apiVersion, Kind: kind}, Raw: raw}
+	u := runtime.Unknown{APIVersion: apiVersion, Kind: kind, Raw: raw}
 	b, err := u.Marshal()
 	if err != nil {
 		t.Fatal(err)

@@ -56,7 +56,7 @@ func TestRealEtcd(t *testing.T) {
 			}
 			s = etcdtest.Start(t, program, next, "n2", nil)
 			put(s, "k1", "newer")
-			d := etcd.Datastore{Dir: next, Endpoint: etcd.Endpoint{URL: s.URL}}
+			d := etcd.Datastore{Dir: next, URL: s.URL}
 			if r, err = d.Open(t.Context()); err != nil {
 				t.Fatal(err)
 			}

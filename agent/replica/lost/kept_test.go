@@ -274,7 +274,7 @@ func TestFindBad(t *testing.T) {
 
 func TestDiverged(t *testing.T) {
 	forks := func(text string) (out []revlog.Fork) {
-		for _, w := range strings.Fields(text) {
+		for w := range strings.FieldsSeq(text) {
 			var f revlog.Fork
 			if _, err := fmt.Sscanf(w, "%d:%d:%d", &f.Term, &f.From, &f.Gap); err != nil {
 				t.Fatal(err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // Errors of a comparison that could not be made. They say nothing about whether the two sides are
@@ -122,8 +123,8 @@ func (c *comparer) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		for i := len(subQueries) - 1; i >= 0; i-- {
-			stack = append(stack, subQueries[i])
+		for _, sub := range slices.Backward(subQueries) {
+			stack = append(stack, sub)
 		}
 	}
 	return nil

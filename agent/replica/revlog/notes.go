@@ -78,7 +78,7 @@ func formatForks(forks []Fork) string {
 // parseForks reads the jumps of a database's revisions from the text that formatForks returned.
 func parseForks(text string) ([]Fork, error) {
 	var forks []Fork
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		parts := strings.Split(word, ":")
 		if len(parts) != 3 || len(forks) == MaxForks {
 			return nil, fmt.Errorf("malformed list of promotions")

@@ -33,7 +33,7 @@ func (w *writeCounter) RoundTrip(r *http.Request) (*http.Response, error) {
 func realImports(t *testing.T, r *realAPI) {
 	defer r.clear("mine-school")
 	admin := r.admin("")
-	for _, doc := range strings.Split(kube.Manifests(kube.RBAC{Namespace: "kube-system", Import: "default", Balancer: true}), "\n---\n") {
+	for doc := range strings.SplitSeq(kube.Manifests(kube.RBAC{Namespace: "kube-system", Import: "default", Balancer: true}), "\n---\n") {
 		r.apply(admin, doc)
 	}
 	token, err := admin.MakeToken(t.Context(), "kube-system", time.Hour)

@@ -186,7 +186,7 @@ func realToken(t *testing.T, r *realAPI) {
 	c := r.admin("")
 	r.must(c, "POST", services, serviceText("web", 30080))
 	r.must(c, "POST", slicesPath, slice("web", true))
-	for _, doc := range strings.Split(kube.Manifests(kube.RBAC{Namespace: "kube-system"}), "\n---\n") {
+	for doc := range strings.SplitSeq(kube.Manifests(kube.RBAC{Namespace: "kube-system"}), "\n---\n") {
 		r.apply(c, doc)
 	}
 	if _, err := c.ReadToken(t.Context(), "kube-system"); err == nil || !strings.Contains(err.Error(), "has no token yet") {
@@ -258,7 +258,7 @@ func yamlObject(t *testing.T, doc string) (o map[string]any) {
 // that does not exist.
 func realConditions(t *testing.T, r *realAPI) {
 	c := r.admin("")
-	for _, doc := range strings.Split(kube.Manifests(kube.RBAC{Namespace: "kube-system", Conditions: true, Nodes: []string{"n1", "n9"}}), "\n---\n") {
+	for doc := range strings.SplitSeq(kube.Manifests(kube.RBAC{Namespace: "kube-system", Conditions: true, Nodes: []string{"n1", "n9"}}), "\n---\n") {
 		r.apply(c, doc)
 	}
 	token, err := c.MakeToken(t.Context(), "kube-system", time.Hour)

@@ -149,8 +149,7 @@ func checkCertificate(ctx context.Context, c config.API, vip string) api.Finding
 	defer cancel()
 	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} // the certificate is verified below
 	conn, err := d.DialContext(ctx, "tcp", u.Host)
-	var op *net.OpError
-	if errors.As(err, &op) {
+	if _, ok := errors.AsType[*net.OpError](err); ok {
 		return api.Finding{
 			Check:  f.Check,
 			Result: api.FindingUnknown,

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"sort"
+	"slices"
 	"strings"
 	"time"
 	"unsafe"
@@ -87,7 +87,7 @@ func measureCard(dir string, ttl time.Duration) api.Finding {
 }
 
 func judgeCard(took []time.Duration, ttl time.Duration) api.Finding {
-	sort.Slice(took, func(i, j int) bool { return took[i] < took[j] })
+	slices.Sort(took)
 	median := took[len(took)/2]
 	worst := took[len(took)-1]
 	f := api.Finding{Check: "card", Result: api.FindingOK, What: fmt.Sprintf("a small write takes %v, the slowest of %d %v", short(median), len(took), short(worst))}

@@ -38,7 +38,7 @@ func TestJudgeK3sStart(t *testing.T) {
 func TestK3sImages(t *testing.T) {
 	for files, warnings := range map[string]int{"": 0, "list.txt a.tar.part": 0, "a.tar.zst": 1, "own/a.tgz": 1, "a.tar .cache.json": 0} {
 		dir := t.TempDir()
-		for _, name := range strings.Fields(files) {
+		for name := range strings.FieldsSeq(files) {
 			path := filepath.Join(k3s.ImagesDir(dir), name)
 			if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, nil, 0o600)); err != nil {
 				t.Fatal(err)

@@ -60,9 +60,9 @@ func walk(v reflect.Value, change func(reflect.Value)) {
 			walk(v.Index(i), change)
 		}
 	case reflect.Struct:
-		for i := range v.NumField() {
-			if v.Field(i).CanSet() {
-				walk(v.Field(i), change)
+		for _, field := range v.Fields() {
+			if field.CanSet() {
+				walk(field, change)
 			}
 		}
 	}

@@ -18,8 +18,6 @@ var update = flag.Bool("update", false, "write the golden files anew")
 
 var now = time.Date(2026, 11, 23, 3, 0, 0, 0, time.UTC)
 
-func ptr[T any](v T) *T { return &v }
-
 // relevo runs one command line.
 func relevo(t *testing.T, env map[string]string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()

@@ -116,14 +116,14 @@ func (f *fake) Ready(context.Context) error { return nil }
 func okStatus() api.Status {
 	return api.Status{
 		Cluster: "home", ClusterID: "5f2a9c0b1d3e4f60718293a4b5c6d7e8", Node: "n4", Version: "0.1.0", Role: api.RoleVoter, Term: 3,
-		Master:   &api.Master{Node: "n1", Term: 3, Since: now.Add(-52 * time.Hour), LeaseRemaining: ptr(4.83), APIURL: "https://10.77.0.100:6443", API: "ok"},
+		Master:   &api.Master{Node: "n1", Term: 3, Since: now.Add(-52 * time.Hour), LeaseRemaining: new(4.83), APIURL: "https://10.77.0.100:6443", API: "ok"},
 		Quorum:   api.Quorum{Voters: 3, Online: 3, Leader: "n4", HaveQuorum: true},
 		Failover: api.Failover{Possible: true, To: "n2"},
 		Standbys: []api.Standby{
-			{Node: "n2", Ready: true, Revision: ptr(uint64(12345)), LagRevisions: ptr(uint64(0)), LagSeconds: ptr(0.12), Hot: true,
+			{Node: "n2", Ready: true, Revision: new(uint64(12345)), LagRevisions: new(uint64(0)), LagSeconds: new(0.12), Hot: true,
 				Verified:  &api.Verification{Node: "n2", At: now.Add(-3 * time.Hour), Equal: true, Rows: 800, Revision: 12000},
 				Rehearsed: &api.Rehearsal{Node: "n2", At: now.Add(-73 * time.Hour), OK: true, Depth: "control plane", ReadySeconds: 14.2}},
-			{Node: "n3", Ready: true, Revision: ptr(uint64(12300)), LagRevisions: ptr(uint64(45)), LagSeconds: ptr(1.0), Never: true,
+			{Node: "n3", Ready: true, Revision: new(uint64(12300)), LagRevisions: new(uint64(45)), LagSeconds: new(1.0), Never: true,
 				Rehearsed: &api.Rehearsal{Node: "n3", At: now.Add(-time.Hour), OK: true, Depth: "database", ReadySeconds: 2.1,
 					Why: "310 MiB of memory are available, and the control plane may need 600"}},
 		},
@@ -138,7 +138,7 @@ func degradedStatus() api.Status {
 		Master:     &api.Master{Node: "n1", Term: 7, Since: now.Add(-30 * time.Second), API: "/readyz says etcd failed"},
 		Quorum:     api.Quorum{Voters: 3, Online: 1},
 		Failover:   api.Failover{Why: []string{"no quorum: 1 of 3 voters is online", "no standby is ready"}},
-		Standbys:   []api.Standby{{Node: "n2", Why: "not heard for 34s"}, {Node: "n3", Why: "the identity is incomplete", LagSeconds: ptr(4000.0)}},
+		Standbys:   []api.Standby{{Node: "n2", Why: "not heard for 34s"}, {Node: "n3", Why: "the identity is incomplete", LagSeconds: new(4000.0)}},
 		VIP:        &api.VIP{Address: "10.77.0.100/24", Held: true, Interface: "eth0"},
 		Pause:      &api.Pause{Phase: "paused", By: "root", Why: "new switch", Since: now.Add(-3 * time.Minute)},
 		Neighbours: []api.Neighbour{{Cluster: "shed\x1b", ClusterID: "0a1b2c3d4e5f", Nodes: []string{"p1", "p2"}, VIP: "192.168.1.251"}},
@@ -170,7 +170,7 @@ func boards() api.Health {
 	zero := health.Report{At: now.Add(-2 * time.Second), Load1: health.Of(1.5), Unknown: []health.Unknown{{What: "temperature", Why: "this host has no temperature sensor"}}}
 	return api.Health{Nodes: []api.NodeHealth{
 		{Node: "n1", Report: &pi, Conditions: judged(pi), Role: api.RoleMaster, Status: "alive"},
-		{Node: "n2", Report: &zero, Conditions: judged(zero), Role: api.RoleStandby, Status: "alive", LagSeconds: ptr(0.12)},
+		{Node: "n2", Report: &zero, Conditions: judged(zero), Role: api.RoleStandby, Status: "alive", LagSeconds: new(0.12)},
 		{Node: "n3", Why: "gossip says that it is failed", Role: api.RoleVoter, Status: "failed", Gossiped: []health.Type{health.UnderVoltage}},
 	}}
 }

@@ -100,7 +100,7 @@ func TestKubeconfigOfEachKind(t *testing.T) {
 func TestNamesVIP(t *testing.T) {
 	url, ca := apiServer(t)
 	for vip, names := range map[string]bool{"127.0.0.1:6443": true, "192.168.1.100:6443": false} {
-		if err := verifyVIPCertificate(t.Context(), url, KubeAdmin{Credentials: kubeconfig.Credentials{CA: ca}, At: netip.MustParseAddrPort(vip)}); (err == nil) != names {
+		if err := verifyVIPCertificate(t.Context(), url, KubeAdmin{CA: ca, At: netip.MustParseAddrPort(vip)}); (err == nil) != names {
 			t.Errorf("%s: %v", vip, err)
 		}
 	}
@@ -111,7 +111,7 @@ func mendLab(t *testing.T, answer string) (m kubeconfigRepairer, p kubeconfig.Ow
 	_, ca := apiServer(t)
 	p, out = kubeconfig.Owner{UID: os.Geteuid(), GID: os.Getegid(), Home: t.TempDir()}, &strings.Builder{}
 	noError(t, os.Mkdir(filepath.Join(p.Home, ".kube"), 0o755))
-	admin := KubeAdmin{Scheme: "https", At: netip.MustParseAddrPort("192.168.1.100:6443"), Credentials: kubeconfig.Credentials{CA: ca}}
+	admin := KubeAdmin{Scheme: "https", At: netip.MustParseAddrPort("192.168.1.100:6443"), CA: ca}
 	return kubeconfigRepairer{admin, "pi1", out, setup.Dialogue{In: bufio.NewReader(strings.NewReader(answer)), Yes: false, Out: out}.Agreed}, p, out
 }
 
@@ -150,7 +150,7 @@ unknown: stays
 func TestMendIsRepeatable(t *testing.T) {
 	_, owner, out := mendLab(t, "")
 	url, ca := apiServer(t)
-	admin := KubeAdmin{Scheme: "https", At: netip.MustParseAddrPort(strings.TrimPrefix(url, "https://")), Credentials: kubeconfig.Credentials{CA: ca}}
+	admin := KubeAdmin{Scheme: "https", At: netip.MustParseAddrPort(strings.TrimPrefix(url, "https://")), CA: ca}
 	saveFile(t, owner.Home+"/.kube/config", fmt.Sprintf("clusters:\n- cluster: {server: 'https://pi1:%d', certificate-authority-data: %s}\n", admin.At.Port(), b64(string(ca))))
 	a := &App{Stdout: out, Now: time.Now, Env: func(string) string { return "" }}
 	for _, changes := range []bool{true, false} {

@@ -296,7 +296,7 @@ func TestTopMany(t *testing.T) {
 		n := boards().Nodes[0]
 		n.Node = fmt.Sprintf("a-board-with-a-very-long-name-%02d", i)
 		n.Conditions = append(n.Conditions, health.Condition{Type: health.FilesystemErrorsGrowing, Status: health.Yes, Message: strings.Repeat("long ", 100)})
-		n.LagSeconds = ptr(86399.0)
+		n.LagSeconds = new(86399.0)
 		h.Nodes = append(h.Nodes, n)
 	}
 	for line := range strings.Lines(renderTop(&App{Now: func() time.Time { return now }}, h, 80)) {

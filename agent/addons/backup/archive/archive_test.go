@@ -20,8 +20,8 @@ var database = bytes.Repeat([]byte("a page of the database "), 100)
 
 func sample() Contents {
 	return Contents{
-		Manifest: Manifest{Cluster: "home", Datastore: "kine", At: time.Date(2026, 12, 26, 2, 0, 0, 0, time.UTC), Revision: 7, DatastoreBytes: int64(len(database))},
-		Files:    map[string][]byte{CAKeyFile: []byte("secret"), IdentityDir + "/etc/kubernetes/pki/còpia ca.crt": []byte("certificate")},
+		Cluster: "home", Datastore: "kine", At: time.Date(2026, 12, 26, 2, 0, 0, 0, time.UTC), Revision: 7, DatastoreBytes: int64(len(database)),
+		Files: map[string][]byte{CAKeyFile: []byte("secret"), IdentityDir + "/etc/kubernetes/pki/còpia ca.crt": []byte("certificate")},
 	}
 }
 
@@ -198,7 +198,7 @@ func TestRefusals(t *testing.T) {
 		{"cut off", false, func(e []entry) []entry { return e[:sums] }},
 		{"is missing", false, func(e []entry) []entry { return append(e[:key], e[db:]...) }},
 		{"checksum of \"relevo/pki/ca.key\" is wrong", false, func(e []entry) []entry { e[key].data[0]++; return e }},
-		{"has no checksum", false, func(e []entry) []entry { return append(e, entry{Header: tar.Header{Name: "more"}}) }},
+		{"has no checksum", false, func(e []entry) []entry { return append(e, entry{Name: "more"}) }},
 	} {
 		if err := open(t, repacked(t, tt.sums, tt.change)); err == nil || !strings.Contains(err.Error(), tt.says) {
 			t.Errorf("want an error with %q, got %v", tt.says, err)
@@ -218,7 +218,7 @@ func TestRepacked(t *testing.T) {
 		for i := range all {
 			all[i].Name = "./" + all[i].Name
 		}
-		return append([]entry{{Header: tar.Header{Name: "./", Typeflag: tar.TypeDir}}}, all...)
+		return append([]entry{{Name: "./", Typeflag: tar.TypeDir}}, all...)
 	}))
 	if err != nil {
 		t.Error(err)

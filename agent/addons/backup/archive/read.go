@@ -53,7 +53,7 @@ func (m *Manifest) check() error {
 // Read reads a bare archive to its end, and checks every sum. database is called once with the manifest, before all
 // else is read. It may refuse the backup, or returns where the database goes. That is sound only if Read succeeds.
 func Read(r io.Reader, database func(Manifest) (io.Writer, error)) (*Contents, error) {
-	in := &reader{tar: tar.NewReader(r), sums: map[string]string{}, Contents: Contents{Files: map[string][]byte{}}}
+	in := &reader{tar: tar.NewReader(r), sums: map[string]string{}, Files: map[string][]byte{}}
 	if err := in.readManifest(); err != nil {
 		return nil, err
 	}

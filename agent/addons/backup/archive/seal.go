@@ -88,8 +88,7 @@ func Unseal(file io.Reader, keys []Key) (bare io.Reader, encrypted bool, err err
 			return nil, true, ErrEncrypted
 		}
 		plain, err := age.Decrypt(r, keys...)
-		var other *age.NoIdentityMatchError
-		if errors.As(err, &other) {
+		if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
 			return nil, true, ErrWrongKey
 		}
 		if err != nil {

@@ -33,8 +33,8 @@ func TestPlanSettings(t *testing.T) {
 	if err := os.WriteFile(root+unit, []byte("k3s server\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	b := &archive.Contents{Files: map[string][]byte{}, Manifest: archive.Manifest{Node: "pi2", KubernetesNode: "pi2", Address: "192.168.1.2", Version: "v1.34.3+k3s1",
-		Programs: []string{"/usr/local/bin/k3s"}, Links: map[string]string{"/etc/rancher/k3s/server.yaml.d/00-node.yaml": file, "/etc/rancher/k3s/x": "/etc/shadow"}}}
+	b := &archive.Contents{Files: map[string][]byte{}, Node: "pi2", KubernetesNode: "pi2", Address: "192.168.1.2", Version: "v1.34.3+k3s1",
+		Programs: []string{"/usr/local/bin/k3s"}, Links: map[string]string{"/etc/rancher/k3s/server.yaml.d/00-node.yaml": file, "/etc/rancher/k3s/x": "/etc/shadow"}}
 	b.Put(archive.SettingsDir, map[string][]byte{
 		unit:              []byte("k3s server \\\n\t'--node-name' \\\n\t'pi2' \\\n\t--node-label=pi2\n"),
 		file:              []byte("node-ip: 192.168.1.2\r\nnode-name: \"pi2\"\r\ntls-san: [192.168.1.200, pi2]\r\n"),

@@ -421,7 +421,7 @@ func (r *restoration) enrol(key []byte, about string) error {
 	}
 	now, by := time.Now().UTC(), r.by+"@"+r.node
 	s, err := quorum.Restore(quorum.Config{Node: r.node, Cluster: r.backup.ClusterID, Dir: filepath.Join(r.cfg.DataDir, cluster.QuorumDir), Log: slog.New(slog.DiscardHandler)}, r.state.Saved,
-		quorum.Restoration{Key: key, Saved: r.backup.At, Recovery: quorum.Recovery{Lost: r.removed, Machine: machine, TTL: r.cfg.LeaseTTL, By: by, Why: quorum.RestoredReason(about + ", on " + r.node), At: now}})
+		quorum.Restoration{Key: key, Saved: r.backup.At, Lost: r.removed, Machine: machine, TTL: r.cfg.LeaseTTL, By: by, Why: quorum.RestoredReason(about + ", on " + r.node), At: now})
 	if err != nil {
 		return err
 	}

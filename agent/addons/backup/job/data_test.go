@@ -46,7 +46,7 @@ func (a *fakeAgent) writer(t *testing.T, apps api.Apps) Write {
 	mux.HandleFunc(api.PathApps, func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(apps) })
 	mux.HandleFunc(api.PathBackupNote, func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc(api.PathBackupRead, func(w http.ResponseWriter, r *http.Request) {
-		archive.Write(w, archive.Contents{Manifest: archive.Manifest{At: a.now, Cluster: "home", ClusterID: a.list.ClusterID, Datastore: "kine", Applications: r.URL.Query()[api.ParamApp]}}, strings.NewReader(""))
+		archive.Write(w, archive.Contents{At: a.now, Cluster: "home", ClusterID: a.list.ClusterID, Datastore: "kine", Applications: r.URL.Query()[api.ParamApp]}, strings.NewReader(""))
 	})
 	mux.HandleFunc(api.PathAppBackup, func(w http.ResponseWriter, r *http.Request) {
 		name := r.URL.Query().Get(api.ParamApp)

@@ -105,7 +105,7 @@ func TestWhatIsSentIsAccepted(t *testing.T) {
 		s := dns.Service{Name: "x", Type: "_http._tcp", Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, TXT: slices.Repeat([]string{strings.Repeat("<", 250)}, texts)}
 		text, left := EncodeServices(slices.Repeat([]dns.Service{s}, 300))
 		var wire bytes.Buffer
-		Message{Signed: Signed{Services: text}}.Write(&wire)
+		Message{Services: text}.Write(&wire)
 		if _, err := ReadMessage(bytes.NewReader(wire.Bytes()), MaxFirst); err == nil {
 			t.Error("a stranger may send as much")
 		}

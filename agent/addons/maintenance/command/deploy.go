@@ -222,7 +222,7 @@ func giveKubeconfig(ctx context.Context, a *cli.App, c *api.Client, p *cli.Print
 	if err != nil {
 		return err
 	}
-	text, err := cli.KubeAdmin{Scheme: "https", At: k.At, Credentials: kubeconfig.Credentials{CA: k.CA, Cert: k.Cert, Key: k.Key}}.Kubeconfig(s.Cluster)
+	text, err := cli.KubeAdmin{Scheme: "https", At: k.At, CA: k.CA, Cert: k.Cert, Key: k.Key}.Kubeconfig(s.Cluster)
 	if err != nil {
 		return err
 	}

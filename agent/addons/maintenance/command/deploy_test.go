@@ -38,7 +38,7 @@ func TestInstallerVariables(t *testing.T) {
 		{"INSTALL_K3S_EXEC=--disable=traefik", "deploy k3s", "INSTALL_K3S_EXEC is not supported"},
 	} {
 		env := map[string]string{"RELEVO_SOCKET": socket}
-		for _, variable := range strings.Fields(tt.env) {
+		for variable := range strings.FieldsSeq(tt.env) {
 			name, value, _ := strings.Cut(variable, "=")
 			env[name] = value
 		}

@@ -25,7 +25,7 @@ func (j *Builder) Add(node string, args any, names ...string) {
 	text, _ := json.Marshal(args) // it has nothing that JSON lacks
 	for _, name := range names {
 		j.Steps = append(j.Steps, api.JobStep{Name: name, Node: node, Stage: j.stage, Args: text, OnMaster: slices.Contains(j.OnMaster, name),
-			StepProgress: api.StepProgress{State: api.JobPlanned}})
+			State: api.JobPlanned})
 	}
 }
 

@@ -117,7 +117,7 @@ func (r *Runner) look(ctx context.Context) view {
 	ctx, cancel := context.WithTimeout(ctx, 2*cluster.SummaryLimit)
 	defer cancel()
 	var mu sync.Mutex
-	v := view{Jobs: api.Jobs{Job: r.own().Job}}
+	v := view{Job: r.own().Job}
 	r.cluster.ForEachLivePeer(func(node string) {
 		var l led
 		err := r.cluster.Port.PostJSON(ctx, node, PathOwn, cluster.Empty{}, &l)

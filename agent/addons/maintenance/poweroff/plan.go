@@ -40,7 +40,7 @@ type situation struct {
 // plan has no obstacles, because a UPS does not wait. The master goes after the standbys, so that none is promoted, and
 // this host goes last.
 func (s situation) plan() api.Job {
-	j := jobs.Builder{Job: api.Job{Verb: api.VerbPoweroff}}
+	j := jobs.Builder{Verb: api.VerbPoweroff}
 	var master string
 	var standbys, others, lost []string
 	for _, m := range s.members {

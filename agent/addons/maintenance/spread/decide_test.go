@@ -88,7 +88,7 @@ func TestMisplaced(t *testing.T) {
 	nodes := []node{{name: "a", candidate: true, open: true}, {name: "b", candidate: true, open: true}, {name: "down", candidate: true}, {name: "worker", open: true}}
 	for places, want := range map[string]string{"a b down": "", "a a down": "a", "a worker down": "worker", "a b worker": "", "a a pending": ""} {
 		var all []kube.Pod
-		for _, place := range strings.Fields(places) {
+		for place := range strings.FieldsSeq(places) {
 			var pod kube.Pod
 			if place != "pending" {
 				ok(t, json.Unmarshal([]byte(`{"status": {"conditions": [{"type": "Ready", "status": "True"}]}}`), &pod))

@@ -26,7 +26,7 @@ type sender struct {
 }
 
 func newSender(node string) *sender {
-	return &sender{Observation: Observation{Status: api.Status{Cluster: "c", Node: node}, Members: []Member{{Node: "b"}}}}
+	return &sender{Status: api.Status{Cluster: "c", Node: node}, Members: []Member{{Node: "b"}}}
 }
 
 func (s *sender) step(problems []api.Problem) (n *api.Notification) {
@@ -288,7 +288,7 @@ func play(seed uint64, off sabotage) error {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	hosts := make([]simHost, 3+rng.IntN(6))
 	for i := range hosts {
-		hosts[i] = simHost{Member: Member{Node: fmt.Sprint(i), Candidate: true}, flaps: rng.IntN(4) == 0, next: time.Duration(rng.IntN(900)) * time.Second, told: api.AlertEnded}
+		hosts[i] = simHost{Node: fmt.Sprint(i), Candidate: true, flaps: rng.IntN(4) == 0, next: time.Duration(rng.IntN(900)) * time.Second, told: api.AlertEnded}
 	}
 	s := newSender("first")
 	var handedOver time.Duration

@@ -133,7 +133,7 @@ func mergeOffer(all []installed, source *folder.Folder) []installed {
 	i := slices.IndexFunc(all, func(a installed) bool { return a.Name == source.Name })
 	if i < 0 {
 		i = len(all)
-		all = append(all, installed{App: api.App{Name: source.Name, State: api.AppAvailable}})
+		all = append(all, installed{Name: source.Name, State: api.AppAvailable})
 	}
 	app := &all[i]
 	switch {

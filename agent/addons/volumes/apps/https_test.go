@@ -117,14 +117,14 @@ func TestPlanOfAddress(t *testing.T) {
 			ingressClassesPath: `{"items": [` + c.classes + `]}`,
 			ingressesPath:      `{"items": [` + c.ingresses + `]}`,
 		}}
-		stored := &storage.Stored{Record: plan.Record{Name: source.Name}}
+		stored := &storage.Stored{Name: source.Name}
 		if c.installed.Port != 0 {
 			stored.ResourceVersion = "1"
 			stored.Release = plan.Release{Number: 1, Address: c.installed}
 		}
 		controller := storage.NewController(t.Context(), &c.hosts, client, "192.0.2.1", Kind(nil))
 		d := &draft{
-			Draft:    controller.NewTask(stored).NewDraft(storage.Request{Order: api.Order{To: source.Name, App: &c.spec}}),
+			Draft:    controller.NewTask(stored).NewDraft(storage.Request{To: source.Name, App: &c.spec}),
 			workload: Kind(nil)(controller.Env()).(*workload),
 			source:   source,
 		}

@@ -43,7 +43,7 @@ func TestCatalogue(t *testing.T) {
 	for _, name := range shelf.Names() {
 		f, err := shelf.Find(name)
 		ok(t, err)
-		a := &tried{ctx, f, &task{storage.NewController(ctx, nil, client, "", Kind(nil)).NewTask(&storage.Stored{Record: plan.Record{Name: name}})}}
+		a := &tried{ctx, f, &task{storage.NewController(ctx, nil, client, "", Kind(nil)).NewTask(&storage.Stored{Name: name})}}
 		all = append(all, a)
 		t.Run(name, a.installAndUpdate)
 	}
@@ -120,7 +120,7 @@ func (a *tried) installAndUpdate(t *testing.T) {
 
 // applyRelease takes the part of an install or update that the API sees.
 func (a *tried) applyRelease(t *testing.T, objects []folder.Object) {
-	d := &draft{Draft: a.NewDraft(storage.Request{Order: api.Order{To: a.Record.Name}})}
+	d := &draft{Draft: a.NewDraft(storage.Request{To: a.Record.Name})}
 	for _, o := range objects {
 		ok(t, d.dryRun(a.ctx, o, a.Record.Release.Number > 0))
 	}

@@ -177,12 +177,10 @@ func (w *workload) failedInstalls(all []*storage.Stored) (out []installed) {
 	for name, failure := range w.failed {
 		if !slices.ContainsFunc(all, func(s *storage.Stored) bool { return s.Name == name }) {
 			out = append(out, installed{
-				App: api.App{
-					Name:    name,
-					AppInfo: api.AppInfo{Title: api.Words{"en": name}},
-					State:   api.AppAvailable,
-					Failed:  failure,
-				},
+				Name:   name,
+				Title:  api.Words{"en": name},
+				State:  api.AppAvailable,
+				Failed: failure,
 			})
 		}
 	}

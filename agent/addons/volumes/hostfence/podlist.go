@@ -30,8 +30,8 @@ func NewPod(pod kube.NodePod, fenced bool) Pod {
 	if i := strings.LastIndex(name, "-"); pod.Owner.Kind == "ReplicaSet" && i > 0 { // A Deployment adds a suffix.
 		name = name[:i]
 	}
-	p := Pod{fenced: fenced}
-	p.listedPod = listedPod{Service: pod.Namespace + "/" + name, UID: pod.UID, Node: pod.Spec.NodeName}
+	p := Pod{fenced: fenced,
+		listedPod: listedPod{Service: pod.Namespace + "/" + name, UID: pod.UID, Node: pod.Spec.NodeName}}
 	if pod.Owner.Kind != "StatefulSet" { // That waits until the kubelet has ended the pod.
 		p.deleted = pod.Terminating
 		p.evictedAfter, p.evictable = pods.EvictedAfter(pod)

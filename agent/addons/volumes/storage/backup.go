@@ -120,7 +120,7 @@ func (s *Service) Copy(ctx context.Context, name string) error {
 // marks the copy as the source of a backup; the returned plan then names the host that has the copy.
 func (s *Service) copyNow(ctx context.Context, name string, backup *api.AppBackup) (api.AppPlan, error) {
 	request := Request{
-		Order: api.Order{Verb: api.VerbAppCopy, To: name, By: s.requester(ctx), App: &api.AppSpec{Backup: backup}},
+		Verb: api.VerbAppCopy, To: name, By: s.requester(ctx), App: &api.AppSpec{Backup: backup},
 	}
 	before, err := s.cluster.AgreedView(ctx)
 	if err != nil {

@@ -89,7 +89,7 @@ func (c *Controller) findShortage(record *plan.Record) (string, error) {
 func (t *Task) planOrder(ctx context.Context, verb api.Verb) (*Draft, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	d := t.NewDraft(Request{Order: api.Order{Verb: verb, To: t.Record.Name, App: &api.AppSpec{}}})
+	d := t.NewDraft(Request{Verb: verb, To: t.Record.Name, App: &api.AppSpec{}})
 	if err := t.workload.Plan(ctx, d); err != nil {
 		return nil, err
 	}

@@ -8,14 +8,13 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
-	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 )
 
 func TestLongCopiesDelayNoSmallOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewController(t.Context(), nil, nil, "")
-		large := &plan.Copy{Copy: steps.Copy{Size: 5 << 30}}
+		large := &plan.Copy{Size: 5 << 30}
 		for range 3 { // None of them ends.
 			go c.awaitCopyTurn(t.Context(), &plan.Record{Copy: large})
 			go c.awaitCopyTurn(t.Context(), &plan.Record{Copy: large, AutoFailover: new(plan.AutoFailover)})

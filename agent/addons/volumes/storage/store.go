@@ -83,7 +83,7 @@ func (c *Controller) load(ctx context.Context, name string) (stored *Stored, err
 	if err := c.Kube.Get(kube.Afresh(ctx), c.namesOf(name).Record, &configMap); err != nil {
 		return nil, err
 	}
-	stored = &Stored{Record: plan.Record{Name: name, CopyInterval: plan.DefaultInterval}}
+	stored = &Stored{Name: name, CopyInterval: plan.DefaultInterval}
 	if configMap.Metadata.ResourceVersion != "" { // Get leaves configMap empty if it does not exist.
 		if stored, err = c.decodeRecord(configMap); err != nil {
 			return nil, fmt.Errorf("the ConfigMap %s in %s is not as relevo wrote it: %w; %s",

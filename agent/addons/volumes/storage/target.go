@@ -127,7 +127,7 @@ func (c *Controller) schedulerView(ctx context.Context, record *plan.Record, pla
 	if err != nil {
 		return plan.HostInfo{}, err
 	}
-	hosts := []plan.HostInfo{{Place: place, Facts: steps.Facts{NodeName: place.Node}}}
+	hosts := []plan.HostInfo{{Place: place, NodeName: place.Node}}
 	// No address is needed, since the Node's name is known, and no pods, since judgeHost checks the memory.
 	addNodeInfo(&hosts[0], "", nodes, nil)
 	err = c.workloadOf(record.Name).MarkUnfitHosts(ctx, record, hosts, nodes)

@@ -91,7 +91,7 @@ func (h *Holder) leaseFor(fenced storage.FencedPods) (*heldLease, error) {
 		return nil, fmt.Errorf("it has %d leases already", maxLeases)
 	default:
 		// A new lease has no deadline until the voters answer, so that it suspends no pod for nothing.
-		h.leases[fenced.Name] = &heldLease{VolumeHolder: lease.VolumeHolder{Deadline: lease.Forever}}
+		h.leases[fenced.Name] = &heldLease{Deadline: lease.Forever}
 	}
 	return h.leases[fenced.Name], nil
 }

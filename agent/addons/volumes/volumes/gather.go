@@ -165,7 +165,7 @@ func (w *Workload) continueGather(ctx context.Context, current *storage.Task) er
 // automaticProtect returns the request with which the master itself brings a record in line with its claims.
 func automaticProtect(name string) storage.Request {
 	return storage.Request{
-		Order:     api.Order{Verb: api.VerbVolumeProtect, To: name, App: &api.AppSpec{}},
+		Verb: api.VerbVolumeProtect, To: name, App: &api.AppSpec{},
 		Admin:     true,
 		Automatic: true,
 	}

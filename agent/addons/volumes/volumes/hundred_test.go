@@ -84,7 +84,7 @@ func (q *quietCluster) addProtected(namespace, name string) {
 	record := plan.Record{
 		Name: api.ServiceApp(namespace, name), Primary: primary, CopyTarget: second, Places: []plan.Place{primary, second},
 		CopyInterval: time.Minute, Copy: &plan.Copy{Place: second, Copy: quietCopy}, AutoFailover: &plan.AutoFailover{MaxLoss: plan.DefaultMaxLoss},
-		Claims: []plan.Claim{{Claim: steps.Claim{Name: name, Path: volume.Path()}, Volume: encodeVolume(volume)}},
+		Claims: []plan.Claim{{Name: name, Path: volume.Path(), Volume: encodeVolume(volume)}},
 	}
 	text, _ := json.Marshal(record)
 	q.put(recordPath(record.Name), `{"metadata": {"labels": {%q: %q}}, "data": {"record.json": %q}}`, claims.Label, namespace, text)

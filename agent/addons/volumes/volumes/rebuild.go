@@ -299,9 +299,9 @@ func (t *task) findFormerClaim(ctx context.Context, volume claims.Volume, inBack
 	if nameReused {
 		return plan.FormerClaim{}, false
 	}
-	f := plan.FormerClaim{Place: t.Record.Primary}
-	f.Name = name
-	f.ReturnedPath = t.resolveOnHost(ctx, t.Record.Primary, volume, volume.Path())
-	f.Volume = encodeVolume(volume)
+	f := plan.FormerClaim{Place: t.Record.Primary,
+		Name:         name,
+		ReturnedPath: t.resolveOnHost(ctx, t.Record.Primary, volume, volume.Path()),
+		Volume:       encodeVolume(volume)}
 	return f, f.ReturnedPath != ""
 }

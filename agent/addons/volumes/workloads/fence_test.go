@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"relevo.dev/relevo/agent/addons/volumes/hostfence"
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/failover/pods"
@@ -54,8 +53,8 @@ func TestPlanFences(t *testing.T) {
 
 func TestPlanFencesWithServers(t *testing.T) {
 	surveys := []hostSurvey{
-		{host: "n1", Survey: hostfence.Survey{Stops: []string{"the tunnel wg0"}}},
-		{host: "n2", Survey: hostfence.Survey{PodServesDHCP: true}},
+		{host: "n1", Stops: []string{"the tunnel wg0"}},
+		{host: "n2", PodServesDHCP: true},
 		{host: "n3", err: errors.New("too old")},
 	}
 	if checkServers(surveys, "n1") != nil || checkServers(surveys, "n2") != errServesDHCP || checkServers(surveys, "n3") == nil {

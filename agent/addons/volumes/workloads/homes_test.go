@@ -18,7 +18,7 @@ func TestLossOfOneServiceIsAccepted(t *testing.T) {
 			record.Asides = []plan.Aside{{Host: "n2", Name: "aside-1"}}
 		}
 		records = append(records, storage.Overview{Record: record})
-		services = append(services, judge.Service{WorkloadStatus: api.WorkloadStatus{Namespace: "home", Name: name, Title: name, App: record.Name}})
+		services = append(services, judge.Service{Namespace: "home", Name: name, Title: name, App: record.Name})
 	}
 	services[1].Earlier = judge.Earlier{Record: "ns.home.shop", Claims: []string{"data"}}
 	for name, want := range map[string]string{"wiki": "ns.home.wiki", "home/wiki": "ns.home.wiki", "ns.home.shop": "ns.home.shop", "sound": "", "ns.home.sound": ""} {

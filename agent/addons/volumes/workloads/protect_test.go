@@ -98,7 +98,7 @@ func TestSelectServices(t *testing.T) {
 	for names, want := range map[string]int{"": 3, "web": 1, "a/db, Web,web": 2, "db": 0, "web,nothing": 0, ",": 0} {
 		var all []judge.Service
 		for _, key := range []string{"a/web", "a/db", "b/db"} {
-			all = append(all, judge.Service{Key: key, WorkloadStatus: api.WorkloadStatus{Namespace: key[:1], Name: key[2:]}})
+			all = append(all, judge.Service{Key: key, Namespace: key[:1], Name: key[2:]})
 		}
 		if got, err := selectServices(all, names); len(got) != want || (err != nil) != (want == 0) {
 			t.Errorf("%q selects %d: %v", names, len(got), err)

@@ -54,7 +54,7 @@ func ParseYAML(name string, text []byte) (out []Service, errs []*Error) {
 	if isXML(text) { // only the name of the file is wrong
 		return ParseXML(name, text)
 	}
-	d := decoder{Decoder: yamlread.Decoder{File: name, Paths: allPaths}}
+	d := decoder{File: name, Paths: allPaths}
 	root, second := d.Parse(text)
 	if second != nil {
 		d.Fail(second, "", "a second document begins here and is not read: write several services as a list, each with `- name:`")

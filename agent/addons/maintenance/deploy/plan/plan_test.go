@@ -26,9 +26,9 @@ var (
 // pi returns a bare Pi 4 with 4 GB, with changes.
 func pi(n int, changes ...func(*Board)) Board {
 	name := fmt.Sprint("pi", n)
-	b := Board{Node: name, Facts: Facts{Machine: "aarch64", Memory: 3790 << 20, Free: 20e9, Route: true, Name: name, DataDir: defaultDataDir, Port: 6443,
+	b := Board{Node: name, Machine: "aarch64", Memory: 3790 << 20, Free: 20e9, Route: true, Name: name, DataDir: defaultDataDir, Port: 6443,
 		Pods: &Network{Prefix: defaultPods}, Services: &Network{Prefix: defaultServices},
-		Networks: []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("192.168.1.%d/24", n))}}}
+		Networks: []netip.Prefix{netip.MustParsePrefix(fmt.Sprintf("192.168.1.%d/24", n))}}
 	for _, change := range changes {
 		change(&b)
 	}

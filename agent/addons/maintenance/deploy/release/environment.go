@@ -41,7 +41,7 @@ const settingsAdvice = "put the settings of k3s into /etc/rancher/k3s/config.yam
 func Unsupported(env func(string) string) []string {
 	var warnings []string
 	for _, group := range unsupportedVariables {
-		for _, name := range strings.Fields(group.names) {
+		for name := range strings.FieldsSeq(group.names) {
 			if env(group.prefix+name) != "" {
 				warnings = append(warnings, group.prefix+name+" is not supported, and is ignored: "+group.advice)
 			}

@@ -149,8 +149,8 @@ func Fetch(ctx context.Context, src Source, arch Arch, dir string, p Progress) e
 }
 
 func unwritable(dir string, err error) error {
-	var cause syscall.Errno // without the names of temporary files, and never taken for a file that the source lacks
-	if errors.As(err, &cause) {
+	// The bare cause lacks the names of temporary files, and is never taken for a file that the source lacks.
+	if cause, ok := errors.AsType[syscall.Errno](err); ok {
 		return final{fmt.Errorf("write to %s: %v: make room there, or check that disk", dir, cause)}
 	}
 	return final{err}

@@ -30,8 +30,8 @@ func markerOf(h *steptest.Host) *plan.Marker {
 func TestUndoDrains(t *testing.T) {
 	// The marker of the fake claims nothing, so that resign deletes nothing outside the test's directories.
 	resign := plan.Undo(plan.Cluster{Master: "pi1", Boards: []plan.Board{
-		{Node: "pi1", Facts: plan.Facts{Candidate: true}},
-		{Node: "pi2", Facts: plan.Facts{Name: "pi2", Marker: &plan.Marker{Brought: true}}},
+		{Node: "pi1", Candidate: true},
+		{Node: "pi2", Name: "pi2", Marker: &plan.Marker{Brought: true}},
 	}}, "pi2").Steps[0]
 	for name, c := range map[string]struct {
 		duringDrain func(*steptest.Host, *api.NodeState)

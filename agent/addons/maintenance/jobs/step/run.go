@@ -131,7 +131,7 @@ func carryOut(ctx context.Context, dir, id string, o Order, list map[string]Step
 	if r.outcome.Away && ctx.Err() != nil {
 		return nil
 	}
-	r.outcome = Outcome{StepProgress: api.StepProgress{State: api.JobDone, Warnings: r.outcome.Warnings}}
+	r.outcome = Outcome{State: api.JobDone, Warnings: r.outcome.Warnings}
 	if err == nil {
 		r.outcome.Answer, err = json.Marshal(answer)
 	}

@@ -64,7 +64,7 @@ func (o Outcome) Ended() bool { return o.State == api.JobDone || o.State == api.
 
 // Failed returns the outcome of a step that has failed.
 func Failed(err error) Outcome {
-	return Outcome{StepProgress: api.StepProgress{State: api.JobFailed, Note: err.Error()}}
+	return Outcome{State: api.JobFailed, Note: err.Error()}
 }
 
 // ValidID reports whether a text can be part of the names of a file and a unit.

@@ -184,7 +184,7 @@ func TestAnswersAreForgottenSoon(t *testing.T) {
 	}
 	for id, s := range steps {
 		order, _ := json.Marshal(Order{Question: s.question})
-		outcome, _ := json.Marshal(Outcome{StepProgress: api.StepProgress{State: s.state}})
+		outcome, _ := json.Marshal(Outcome{State: s.state})
 		if err := errors.Join(os.WriteFile(orderFile(u.Dir, id), order, 0o600), os.WriteFile(outcomeFile(u.Dir, id), outcome, 0o600),
 			os.Chtimes(outcomeFile(u.Dir, id), time.Time{}, time.Now().Add(-s.age))); err != nil {
 			t.Fatal(err)

@@ -16,7 +16,7 @@ const old, next = "v1.35.9+k3s1", "v1.36.10+k3s1"
 func shelf(change func(a, b, c, d *Board)) Cluster {
 	c := Cluster{Here: "d", Now: time.Unix(1e9, 0)}
 	for i, role := range []api.Role{api.RoleMaster, api.RoleStandby, api.RoleStandby, api.RoleMember} {
-		c.Boards = append(c.Boards, Board{Node: "abcd"[i : i+1], Role: role, Voter: i < 3, Facts: Facts{Machine: "aarch64", BacksUp: i == 3, Waiting: api.Waiting{K3s: old}}})
+		c.Boards = append(c.Boards, Board{Node: "abcd"[i : i+1], Role: role, Voter: i < 3, Machine: "aarch64", BacksUp: i == 3, K3s: old})
 	}
 	if change != nil {
 		change(&c.Boards[0], &c.Boards[1], &c.Boards[2], &c.Boards[3])

@@ -15,7 +15,6 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/addons/maintenance/update"
 	"relevo.dev/relevo/agent/addons/maintenance/update/plan"
-	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/health"
 )
@@ -53,7 +52,7 @@ func define(open step.Opener, limit time.Duration, readOnly bool, do func(*task,
 		if err := step.Decode(raw, &args); err != nil {
 			return nil, err
 		}
-		return open(r, func(h *step.Host) (any, error) { return do(&task{K3s: deploysteps.K3s{Host: h}, Args: args}, ctx) })
+		return open(r, func(h *step.Host) (any, error) { return do(&task{Host: h, Args: args}, ctx) })
 	}}
 }
 
@@ -89,7 +88,7 @@ func (t *task) skip(field *string, reason string) {
 func (t *task) facts(ctx context.Context) plan.Facts {
 	marker, _ := update.ReadMarker(t.Config.DataDir) // withMarker reports this error later
 	f := plan.Facts{
-		Waiting:   api.Waiting{Reboot: step.Exists(t.Root + update.RebootRequired), Unfinished: marker.Baseline != nil},
+		Reboot: step.Exists(t.Root + update.RebootRequired), Unfinished: marker.Baseline != nil,
 		Name:      cmp.Or(t.Config.Kubernetes.Node, t.Config.Node),
 		Machine:   health.Machine(),
 		Kubeadm:   t.Config.Candidate != nil && t.Config.Candidate.ControlPlane.Kind == config.KindKubeadm,

@@ -70,7 +70,7 @@ func decodeBaselines(b []byte) (all []baseline) {
 			path := in.text()
 			f := file{dirty: in.spans(), size: in.number()}
 			for range in.count() {
-				f.extents = append(f.extents, extent{Span: mirror.Span{Start: in.number(), End: in.number()}, physical: in.number()})
+				f.extents = append(f.extents, extent{Start: in.number(), End: in.number(), physical: in.number()})
 			}
 			base.files[path] = f
 		}

@@ -76,7 +76,7 @@ func readExtents(f *os.File, size int64) (layout, error) {
 			next = min(size, e.logical+e.length)
 			switch e.flags &^ (extentLast | extentMerged) {
 			case 0:
-				all = append(all, extent{Span: mirror.Span{Start: start, End: next}, physical: e.physical + start - e.logical})
+				all = append(all, extent{Start: start, End: next, physical: e.physical + start - e.logical})
 			case extentUnwritten, extentDelayed | extentUnknown: // It becomes an extent when it reaches the disk.
 			default:
 				return nil, errNoPlace

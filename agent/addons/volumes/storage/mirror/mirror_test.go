@@ -73,7 +73,7 @@ type pair struct {
 }
 
 func newPair(t testing.TB, dir string) *pair {
-	p := &pair{source: dir + "/source", Target: Target{Dir: dir + "/mirror"}}
+	p := &pair{source: dir + "/source", Dir: dir + "/mirror"}
 	ok(t, errors.Join(os.Mkdir(p.source, 0o750), os.Mkdir(p.Dir, 0o700)))
 	return p
 }

@@ -20,7 +20,7 @@ func TestLoggedChanges(t *testing.T) {
 		dir := scratch.InMemory(t)
 		r := rand.New(rand.NewPCG(seed, 2))
 		p := newPair(t, dir)
-		duplicate := &pair{source: p.Dir, Target: Target{Dir: dir + "/duplicate"}}
+		duplicate := &pair{source: p.Dir, Dir: dir + "/duplicate"}
 		ok(t, os.Mkdir(duplicate.Dir, 0o700))
 		transfer := func() error {
 			scramble(r, p.source)

@@ -243,7 +243,7 @@ func changedSince(e *Entry, since time.Time) bool {
 func (s *sender) sendPass() error {
 	s.last = s.pass
 	s.pass = &pass{
-		Sent:       Sent{Settled: true}, // until an entry turns out to have changed too recently
+		Settled:    true, // until an entry turns out to have changed too recently
 		sums:       map[string]fileSums{},
 		firstName:  map[Inode]string{},
 		resent:     map[Inode]bool{},

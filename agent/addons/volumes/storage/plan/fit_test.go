@@ -4,13 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 )
 
 func TestChoose(t *testing.T) {
 	host := func(name string, mb int64, change func(*HostInfo)) HostInfo {
-		b := HostInfo{Place: Place{Host: name}, Facts: steps.Facts{Memory: mb << 20, Room: 1 << 30}, Architecture: "arm64", UnrequestedMemory: mb << 20}
+		b := HostInfo{Host: name, Memory: mb << 20, Room: 1 << 30, Architecture: "arm64", UnrequestedMemory: mb << 20}
 		change(&b)
 		return b
 	}

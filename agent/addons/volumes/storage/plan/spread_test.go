@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"testing"
 
-	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 )
 
@@ -24,7 +23,7 @@ func TestSecondHostsAreSpread(t *testing.T) {
 		var hosts []HostInfo
 		for i, gb := range c.roomsGB {
 			place := Place{Host: fmt.Sprint(i)}
-			hosts = append(hosts, HostInfo{Place: place, Facts: steps.Facts{Room: gb * 1e9}, Architecture: "arm64", Master: i == 0})
+			hosts = append(hosts, HostInfo{Place: place, Room: gb * 1e9, Architecture: "arm64", Master: i == 0})
 		}
 		need := Need{api.AppInfo{Architectures: []string{"arm64"}}, c.sizeMB << 20}
 		for range 16 {

@@ -87,7 +87,7 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 		o.tell("%s: %v", line, err)
 		return api.AppPlan{}, err
 	}
-	r := storage.Request{Order: api.Order{Verb: api.Verb("app-" + words[1]), To: words[2], App: &api.AppSpec{}}, Admin: true, Source: o.source(), WholeHost: &o.hostNetwork}
+	r := storage.Request{Verb: api.Verb("app-" + words[1]), To: words[2], App: &api.AppSpec{}, Admin: true, Source: o.source(), WholeHost: &o.hostNetwork}
 	if words[0] == "volume" || o.isNamespace() && r.To == appName {
 		r.To, r.Source = api.NamespaceApp(strings.Replace(r.To, "/", ".", 1)), nil
 		r.Verb = cmp.Or(volumeVerbs[words[1]], r.Verb)

@@ -15,7 +15,7 @@ func TestSystemDirectoriesAreNotMoved(t *testing.T) {
 		true:  "/ /etc/pihole /var /var/lib /var/log/pods /home /home/pi /mnt /var/lib/rancher/k3s /var/lib/relevo",
 		false: "/data /home/pi/wiki /mnt/usb/a /opt/local-path-provisioner/pvc-1 /var/lib/rancher/k3s/storage/pvc-1 /var/lib/relevo-volumes/a /library",
 	} {
-		for _, path := range strings.Fields(paths) {
+		for path := range strings.FieldsSeq(paths) {
 			if IsSystemPath(path) != want {
 				t.Errorf("%s belongs to the system: %v", path, !want)
 			}

@@ -208,7 +208,7 @@ func TestOldPathIsWritableForThoseWhoNeedIt(t *testing.T) {
 	}{
 		"a local volume":            {OldPath{Claim: pages, Provisioned: true}, false, false},
 		"a hostPath volume":         {OldPath{Claim: pages, Provisioned: true, Remounted: true}, true, false},
-		"its volume is the old one": {OldPath{Claim: Claim{Name: pages.Name, Path: pages.Path, Joining: true}, Provisioned: true}, true, true},
+		"its volume is the old one": {OldPath{Name: pages.Name, Path: pages.Path, Joining: true, Provisioned: true}, true, true},
 		"the owner's directory":     {OldPath{Claim: pages}, true, true},
 	} {
 		h := newOldPathHost(t)

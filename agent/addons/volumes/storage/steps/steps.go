@@ -80,8 +80,7 @@ const (
 
 // CodeOf returns the code of a step's failure, or "" if it has none.
 func CodeOf(err error) string {
-	var coded *step.Error
-	if errors.As(err, &coded) {
+	if coded, ok := errors.AsType[*step.Error](err); ok {
 		return coded.Code
 	}
 	return ""

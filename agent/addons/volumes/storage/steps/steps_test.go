@@ -286,7 +286,7 @@ func TestRetention(t *testing.T) {
 	} {
 		all := make([]generation, c.copies)
 		for i := range all {
-			all[i].generationInfo = generationInfo{Copy: Copy{At: time.Unix(1e9, 0).Add(time.Duration(i) * c.every), Size: 50 * mb}, UndoSize: mb}
+			all[i].generationInfo = generationInfo{At: time.Unix(1e9, 0).Add(time.Duration(i) * c.every), Size: 50 * mb, UndoSize: mb}
 			if c.last != nil && i >= c.copies-10 {
 				c.last(&all[i].Copy)
 			}

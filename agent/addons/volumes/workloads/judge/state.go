@@ -154,14 +154,14 @@ func (w workload) home(pod Pod) Host {
 }
 
 func (w workload) describe() Service {
-	s := Service{Key: w.key(), Home: w.dataHome(), labels: w.Spec.Template.Metadata.Labels, entrances: w.findEntrances()}
-	s.WorkloadStatus = api.WorkloadStatus{
-		Namespace: w.Metadata.Namespace,
-		Name:      w.Metadata.Name,
-		Title:     w.title,
-		Kind:      w.Kind,
-		Desired:   w.Spec.Replicas,
-	}
+	s := Service{Key: w.key(), Home: w.dataHome(), labels: w.Spec.Template.Metadata.Labels, entrances: w.findEntrances(),
+		WorkloadStatus: api.WorkloadStatus{
+			Namespace: w.Metadata.Namespace,
+			Name:      w.Metadata.Name,
+			Title:     w.title,
+			Kind:      w.Kind,
+			Desired:   w.Spec.Replicas,
+		}}
 	wanted := s.Desired > 0
 	if view := w.record; view != nil {
 		s.App = view.Record.Name
@@ -173,8 +173,8 @@ func (w workload) describe() Service {
 		return s
 	}
 	if len(w.pods) == 0 { // The template stands in for the pod to come.
-		pod := Pod{trouble: "it has no pod"}
-		pod.Spec = w.Spec.Template.Spec
+		pod := Pod{trouble: "it has no pod",
+			Spec: w.Spec.Template.Spec}
 		w.pods = []Pod{pod}
 	}
 	relevant := w.relevantPods()

@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"maps"
 	"math/big"
 	"net"
 	"net/http"
@@ -165,9 +166,7 @@ func (c *Cluster) Object(path string) string {
 		return ""
 	}
 	shown := map[string]any{}
-	for k, v := range o {
-		shown[k] = v
-	}
+	maps.Copy(shown, o)
 	if m, ok := o["metadata"].(map[string]any); ok && len(m) == 1 {
 		delete(shown, "metadata")
 	}
