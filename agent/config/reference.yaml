@@ -324,7 +324,8 @@ candidate:
     memory: 600MiB
 
   # Whether a standby keeps its API server running, read-only and closed to the network, for a
-  # faster takeover. Only with kind units. auto = with four cores and 1 GiB of spare memory.
+  # faster takeover. Only with kind units. auto = with four cores and 1 GiB of spare memory, and
+  # otherwise only while the master seems lost.
   hot_standby: auto
 
   # The address that follows the master. Omit the section if there is none. To give one up,

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -303,12 +304,14 @@ func (u *Units) environmentLine() string {
 	return "EnvironmentFile=-" + u.cfg.EnvironmentFile + "\n"
 }
 
-// isUsableOldDropIn reports whether installed is a drop-in that an earlier release wrote, and is good enough for a unit
-// that already runs. Such a drop-in lacks only the EnvironmentFile= line, which matters in a takeover, or also the
-// AssertPathExists= lines, which matter on a standby.
+// optionalLines matches the lines of a drop-in that a running unit does not need: EnvironmentFile= matters in a
+// takeover, and AssertPathExists= on a standby.
+var optionalLines = regexp.MustCompile(`(?m)^(\[Unit\]|AssertPathExists=.*|EnvironmentFile=.*)\n`)
+
+// isUsableOldDropIn reports whether installed, which an earlier release or configuration has left, is good enough for a
+// unit that already runs.
 func (u *Units) isUsableOldDropIn(installed string, killAll bool) bool {
-	withoutVariables := strings.Replace(u.dropIn(killAll), u.environmentLine(), "", 1)
-	return installed == withoutVariables || installed == strings.Replace(withoutVariables, "[Unit]\n"+u.assertions(), "", 1)
+	return optionalLines.ReplaceAllString(installed, "") == optionalLines.ReplaceAllString(u.dropIn(killAll), "")
 }
 
 // killWholeUnit is the part of a drop-in for units that would leave processes behind when they stop. InstallDropIns

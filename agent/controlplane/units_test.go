@@ -181,6 +181,17 @@ func TestDropIns(t *testing.T) {
 			t.Errorf("while the unit is %s: %q", state, b)
 		}
 	}
+	// Nor is a master reloaded for the second path, which only a hot standby needs.
+	u.cfg.LeaseFiles = []string{"/run/lease", "/run/hot"}
+	for _, state := range []string{"active", "inactive"} {
+		f.state["b.service"] = state
+		if err := u.InstallDropIns(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if b, _ := os.ReadFile(path); strings.Contains(string(b), "/run/hot") != (state == "inactive") {
+			t.Errorf("while the unit is %s: %q", state, b)
+		}
+	}
 	if err := u.Check(t.Context()); err == nil || !strings.Contains(err.Error(), "s.service is not-found") {
 		t.Errorf("%v", err)
 	}

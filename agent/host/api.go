@@ -228,10 +228,10 @@ func (k *kubeAPI) ServedCertificates(ctx context.Context) ([]*x509.Certificate, 
 }
 
 // ServesEarly reports whether clients can use this host's API already, although the promotion has not finished: the host
-// has the virtual IP, if there is one, and the API server answers lists. It is always false on a hot standby, whose API
-// server runs before the promotion, and so answers lists from old data.
+// has the virtual IP, if there is one, and the API server answers lists. It is always false for an API server that was
+// started on the replica, since that answers lists from old data.
 func (h *Host) ServesEarly(ctx context.Context) bool {
-	if h.Hot != nil {
+	if h.Hot != nil && h.Hot.StartedOnReplica() {
 		return false
 	}
 	if h.Address != nil {

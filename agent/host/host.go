@@ -72,7 +72,7 @@ type Host struct {
 	NodeGrace    NodeGrace   // nil: the Nodes get no new grace period after a silence
 	LeaseWatch   LeaseWatch  // nil: only the agent itself stops the control plane
 	Hot          Hot         // nil: the control plane does not run on a standby
-	NotHotReason string      // why Hot is nil, if the reason is too little memory or too few processors
+	NotHotReason string      // why Hot runs only while the master is silent; "" = it runs all the time
 
 	// Kept reads the datastores that were set aside. nil: no lost writes are reported.
 	Kept KeptDatabases
@@ -234,7 +234,7 @@ func New(cfg Config) (*Host, error) {
 		}
 		host.Address = address
 		host.Clients = vip.NewClients(netip.AddrPortFrom(address.IP(), uint16(candidate.VIP.Port)), vip.SocketPath)
-		if standby != nil { // only a hot standby takes over so fast that resetting the clients saves them time
+		if host.AlwaysHot() { // only a hot standby takes over so fast that resetting the clients saves them time
 			host.BeforeSwitchover = func(ctx context.Context) error {
 				return hotstandby.Refuse(ctx, address.IP(), address.AllHardwareAddrs())
 			}

@@ -19,10 +19,13 @@ const (
 	hotStandbyProcessors = 4
 )
 
-// newHotStandby returns the component that keeps an API server running on this host's replica for a faster takeover, or
-// nil if the host is not to have one. That works only for a control plane of separate units with kine: k3s contains its
-// datastore in the same program, and an etcd would accept writes. whyNot is set if the only obstacle is too little
-// memory or too few processors.
+// AlwaysHot reports whether this host keeps its API server running all the time that it is a standby.
+func (h *Host) AlwaysHot() bool { return h.Hot != nil && h.NotHotReason == "" }
+
+// newHotStandby returns the component that runs an API server on this host's replica for a faster takeover, or nil if
+// the host is not to have one. That works only for a control plane of separate units with kine: k3s contains its
+// datastore in the same program, and an etcd would accept writes. whyNot is set if the host has too little memory or too
+// few processors to keep it running.
 func newHotStandby(cfg Config, manager *systemd.Manager, follower *replica.Follower) (standby *hotstandby.Standby, whyNot string) {
 	candidate := cfg.Config.Candidate
 	cp := candidate.ControlPlane
@@ -30,7 +33,7 @@ func newHotStandby(cfg Config, manager *systemd.Manager, follower *replica.Follo
 		return nil, ""
 	}
 	if candidate.HotStandby == config.HotAuto && !hasResourcesForHotStandby() {
-		return nil, fmt.Sprintf("this host has fewer than %d processors or %d MiB of memory to spare; `hot_standby: on` under candidate runs it all the same", hotStandbyProcessors, hotStandbyMemory>>20)
+		whyNot = fmt.Sprintf("this host has fewer than %d processors or %d MiB of memory to spare; `hot_standby: on` under candidate keeps it running all the same", hotStandbyProcessors, hotStandbyMemory>>20)
 	}
 	return hotstandby.New(hotstandby.Config{
 		Units:     cp.Units,
@@ -48,7 +51,7 @@ func newHotStandby(cfg Config, manager *systemd.Manager, follower *replica.Follo
 		Memory:       health.MemoryAvailable,
 		StartTimeout: cp.API.StartTimeout,
 		Log:          cfg.Log,
-	}), ""
+	}), whyNot
 }
 
 func hasResourcesForHotStandby() bool {

@@ -218,6 +218,8 @@ type Hot interface {
 	Warm(ctx context.Context) error            // starts the API server on the replica, or checks the running one
 	Hold(ctx context.Context, reuse bool)      // pauses it for a takeover, or, without reuse, ends it
 	Cool(ctx context.Context) error            // ends it
+	Release(ctx context.Context) error         // ends it, unless a takeover has begun
+	StartedOnReplica() bool                    // whether it was started on the replica, even if a takeover has resumed it
 	Hot() (hot bool, memory int64, why string) // whether it runs, its memory in bytes, and why the last Warm failed
 }
 

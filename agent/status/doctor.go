@@ -78,10 +78,10 @@ func (r *Reporter) agentFindings() (out []api.Finding) {
 	out = append(out, r.leaseFindings()...)
 	switch {
 	case r.host == nil || r.cluster.Phase() != lease.Standby:
-	case r.host.Hot != nil:
+	case r.host.AlwaysHot():
 		out = append(out, describeHot(r.host.Hot.Hot()))
-	case r.host.NotHotReason != "":
-		out = append(out, describeHot(false, 0, r.host.NotHotReason))
+	case r.host.Hot != nil:
+		out = append(out, api.Finding{Check: hotCheck, Result: api.FindingOK, What: "the API server starts only when the master is lost: " + r.host.NotHotReason})
 	}
 	if c := r.cluster.Live.Load().Candidate; c != nil {
 		out = append(out, describePodFailover(c.PodFailover))
@@ -152,9 +152,11 @@ func describePodFailover(on bool) api.Finding {
 	return f
 }
 
+const hotCheck = "hot standby"
+
 // describeHot tells whether a takeover has to wait for the start of the API server.
 func describeHot(hot bool, memory int64, why string) api.Finding {
-	f := api.Finding{Check: "hot standby", Result: api.FindingOK}
+	f := api.Finding{Check: hotCheck, Result: api.FindingOK}
 	switch {
 	case hot:
 		f.What = fmt.Sprintf("the API server runs already, on the replica; it takes %d MB of memory", memory/1e6)

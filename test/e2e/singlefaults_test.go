@@ -254,7 +254,7 @@ func (c *cluster) checkInvariants(t *testing.T, w *writer, lastTerm uint64, befo
 		is := n.Name == s.Master.Node
 		for _, u := range hosts.Units {
 			state, err := n.UnitState(stepContext(t), u)
-			if allHot() && !is && u == hosts.Units[1] {
+			if !is && u == hosts.Units[1] { // it may run on the replica
 				if conn, err := n4.DialContext(within(t, 5*time.Second), "tcp", fmt.Sprintf("%s:%d", n.IP, hosts.APIPort)); err == nil {
 					conn.Close()
 					t.Errorf("the API server of %s takes connections, but the master is %s", n.Name, s.Master.Node)

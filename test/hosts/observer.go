@@ -48,6 +48,7 @@ type answer struct {
 }
 
 const (
+	loopback   = "127.0.0.1"
 	probeEvery = 200 * time.Millisecond
 	// maxSilence is the longest pause after which a host still counts as having answered throughout. The mastership does
 	// not go to another host and back as quickly.
@@ -77,21 +78,22 @@ func (l *Lab) Observe(k *Kube, hosts ...*Host) (*Observer, error) {
 		return o.probeVIP(ctx, bridge, hosts)
 	})
 	for _, h := range hosts {
-		for ip, dial := range map[string]func(context.Context, string, string) (net.Conn, error){h.IP.String(): l.DialContext, "127.0.0.1": h.DialContext} {
+		for ip, dial := range map[string]func(context.Context, string, string) (net.Conn, error){h.IP.String(): l.DialContext, loopback: h.DialContext} {
 			transport := &http.Transport{TLSClientConfig: config, TLSHandshakeTimeout: maxSilence,
 				DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 					ctx, cancel := context.WithTimeout(ctx, probeEvery) // a kernel answers at once, or has dropped the packet
 					defer cancel()
 					return dial(ctx, network, address)
 				}}
-			o.probes.Go(func() error { return o.probeAPI(ctx, transport, h.Name, ip, k.Token) })
+			o.probes.Go(func() error { return o.probeAPI(ctx, transport, h, ip, k.Token) })
 		}
 	}
 	return o, nil
 }
 
-// probeAPI counts every HTTP response. The connection is kept, because handshakes would load a slow host.
-func (o *Observer) probeAPI(ctx context.Context, transport *http.Transport, host, ip, token string) error {
+// probeAPI counts every HTTP response, except that of a hot standby on its loopback. The connection is kept, because
+// handshakes would load a slow host.
+func (o *Observer) probeAPI(ctx context.Context, transport *http.Transport, h *Host, ip, token string) error {
 	defer transport.CloseIdleConnections()
 	client := http.Client{Transport: transport, Timeout: maxSilence}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("https://%s:%d/livez/ping", ip, APIPort), nil)
@@ -104,7 +106,9 @@ func (o *Observer) probeAPI(ctx context.Context, transport *http.Transport, host
 	for tick := time.Tick(Stretch(probeEvery)); ctx.Err() == nil; <-tick {
 		sent := time.Now()
 		if resp, err := client.Do(req); err == nil {
-			o.record(theAPI, answer{host: host, probe: ip, from: sent, to: time.Now()})
+			if ip != loopback || !h.isHotStandby() {
+				o.record(theAPI, answer{host: h.Name, probe: ip, from: sent, to: time.Now()})
+			}
 			io.Copy(io.Discard, resp.Body)
 			resp.Body.Close()
 		}

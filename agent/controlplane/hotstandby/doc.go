@@ -14,6 +14,9 @@
 // The history that the API server sees never changes: the copy is a state that the master had. The
 // jump marks all earlier revisions as compacted, so nothing that was cached before it is served.
 //
+// A host with few resources starts the API server only when the master falls silent, and so uses the
+// wait for the lease. Release ends it if the master is heard again.
+//
 // In a switchover the old master calls [Refuse], so that clients retry at once and reach the new one.
 //
 // Whatever goes wrong ends in Cool: the API server is stopped, and a takeover starts it as on any

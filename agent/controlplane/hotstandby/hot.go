@@ -77,10 +77,13 @@ type Standby struct {
 	state       state
 	plan        plan
 	startedWith inputs
-	takingOver  bool               // a takeover has begun: no Warm before the next Cool
-	cancelStart context.CancelFunc // cancels the start that is under way; nil = none is
-	memory      int64              // the resident memory of the API server and its kine, in bytes
-	problem     string             // why the last Warm failed; "" = it did not
+	startedAt   time.Duration           // when the API server was started, by Config.Clock
+	heldAt      time.Duration           // when it was paused
+	resumed     bool                    // the control plane has taken the API server over; false again after Cool
+	takingOver  bool                    // a takeover has begun: no Warm before the next Cool
+	cancelStart context.CancelCauseFunc // cancels the start that is under way; nil = none is
+	memory      int64                   // the resident memory of the API server and its kine, in bytes
+	problem     string                  // why the last Warm failed; "" = it did not
 }
 
 // inputs identifies the files and the identity that the running processes were started with. If one of them changes,
@@ -117,6 +120,14 @@ func (s *Standby) Hot() (hot bool, memory int64, why string) {
 	return s.state == warm, s.memory, s.problem
 }
 
+// StartedOnReplica reports whether the API server was started on the replica. That stays true after a takeover has
+// resumed it.
+func (s *Standby) StartedOnReplica() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.state != cold || s.resumed
+}
+
 func (s *Standby) setState(next state) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,9 +152,9 @@ func (s *Standby) Warm(ctx context.Context) error {
 		return nil
 	}
 	action := s.checkUsable
-	if s.state != warm { // a takeover waits for a check to finish, but cancels a start
+	if s.state != warm { // a takeover waits for a check to finish, but not for a start
 		action = s.start
-		ctx, s.cancelStart = context.WithCancel(ctx)
+		ctx, s.cancelStart = context.WithCancelCause(ctx)
 	}
 	s.mu.Unlock()
 	err := action(ctx)
@@ -153,7 +164,7 @@ func (s *Standby) Warm(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cancelStart != nil {
-		s.cancelStart()
+		s.cancelStart(nil)
 		s.cancelStart = nil
 	}
 	s.problem = ""
@@ -206,7 +217,13 @@ func (s *Standby) start(ctx context.Context) error {
 	if err := mark.write(s.cfg.markPath); err != nil {
 		return err
 	}
-	if err := s.cfg.Systemd.Start(ctx, p.unit); err != nil {
+	startedAt := s.cfg.Clock()
+	err = s.cfg.Systemd.Start(ctx, p.unit)
+	if errors.Is(context.Cause(ctx), errTakeover) {
+		// systemd goes on with the start. If the program runs by now, the takeover keeps the work that it has done.
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+		defer cancel()
+	} else if err != nil {
 		return err
 	}
 	mark.StartUntil = 0 // Restart= must not start it again
@@ -220,6 +237,7 @@ func (s *Standby) start(ctx context.Context) error {
 	defer s.mu.Unlock()
 	s.state = warm
 	s.startedWith = startedWith
+	s.startedAt = startedAt
 	return nil
 }
 
@@ -295,7 +313,7 @@ func (s *Standby) checkUnits(ctx context.Context, p plan) error {
 	var memory int64
 	for _, name := range []string{p.unit, replicaService + ".service"} {
 		unit, err := s.cfg.Systemd.State(ctx, name)
-		if err != nil || unit.Active != "active" {
+		if err != nil || !runsProgram(unit) {
 			return errors.Join(fmt.Errorf("%s is %s", name, unit.Active), err)
 		}
 		memory += residentMemory(unit.PID)
@@ -304,6 +322,12 @@ func (s *Standby) checkUnits(ctx context.Context, p plan) error {
 	defer s.mu.Unlock()
 	s.memory = memory
 	return nil
+}
+
+// runsProgram reports whether the main program of a unit runs, even if it has not told systemd yet that it is ready.
+func runsProgram(unit systemd.State) bool {
+	starting := unit.Active == "activating" && unit.Sub == "start" && unit.PID != 0
+	return starting || unit.Active == "active"
 }
 
 // residentMemory returns the resident memory of a process, in bytes; 0 = not known. systemd cannot tell, because
@@ -315,80 +339,6 @@ func residentMemory(pid int) int64 {
 	return pages * int64(os.Getpagesize())
 }
 
-// Hold begins a takeover: it pauses the API server with SIGSTOP and kills the read-only kine, so that the real
-// datastore can be put in place. From here on Warm does nothing, until Cool. If the API server is not usable, or if
-// reuse is false, Hold ends it instead, and the takeover starts it anew.
-func (s *Standby) Hold(ctx context.Context, reuse bool) {
-	s.mu.Lock()
-	s.takingOver = true
-	if s.cancelStart != nil {
-		s.cancelStart()
-	}
-	s.mu.Unlock()
-	s.work.Lock()
-	defer s.work.Unlock()
-	current, p, _ := s.snapshot()
-	if current == cold {
-		return
-	}
-	err := errors.New("this host takes over with its own data")
-	if current == held && !reuse {
-		err = errors.New("its cache would outlast the takeover")
-	} else if current != warm {
-		err = errors.New("it has not started yet")
-	} else if reuse {
-		err = s.checkUsable(ctx)
-	}
-	if err == nil {
-		err = s.cfg.Systemd.Signal(ctx, p.unit, syscall.SIGSTOP)
-	}
-	if err == nil {
-		err = s.cfg.Systemd.EndSandbox(ctx, replicaService)
-	}
-	if err != nil {
-		s.giveUp(ctx, err)
-		return
-	}
-	s.setState(held)
-}
-
-// Resume lets the API server that Hold has paused continue, and opens its port, if unit is the API server's unit. The
-// real datastore must have been started. After a failure the API server is ended, and the takeover starts it anew.
-func (s *Standby) Resume(ctx context.Context, unit string) {
-	s.work.Lock()
-	defer s.work.Unlock()
-	current, p, _ := s.snapshot()
-	if unit != p.unit || current != held {
-		return
-	}
-	limited, cancel := context.WithTimeout(ctx, s.cfg.StartTimeout/2) // kine may rebuild its database first
-	defer cancel()
-	// An API server that finds no datastore waits a second before it tries again, so it continues only when kine listens.
-	err := awaitPort(limited, p.datastore)
-	if err == nil {
-		err = s.cfg.Systemd.Signal(limited, p.unit, syscall.SIGCONT)
-	}
-	if err == nil {
-		err = s.cfg.openPorts(limited)
-	}
-	if err == nil {
-		err = removeMark(s.cfg.markPath)
-	}
-	if err != nil {
-		s.giveUp(ctx, err)
-		return
-	}
-	s.setState(cold) // it is an ordinary part of the control plane now
-}
-
-// giveUp ends the API server during a takeover, which then starts it anew.
-func (s *Standby) giveUp(ctx context.Context, why error) {
-	s.cfg.Log.Info("the takeover has to start the API server", "why", why)
-	if err := s.stopProcesses(context.WithoutCancel(ctx)); err != nil {
-		s.cfg.Log.Error("the API server that ran on the replica did not end", "err", err)
-	}
-}
-
 // stopTimeout limits how long it may take to end the API server and its kine.
 const stopTimeout = 10 * time.Second
 
@@ -397,14 +347,28 @@ const stopTimeout = 10 * time.Second
 func (s *Standby) Cool(ctx context.Context) error {
 	s.mu.Lock()
 	if s.cancelStart != nil {
-		s.cancelStart()
+		s.cancelStart(nil)
 	}
 	s.mu.Unlock()
 	s.work.Lock()
 	defer s.work.Unlock()
 	s.mu.Lock()
 	s.takingOver = false
+	s.resumed = false
 	s.mu.Unlock()
+	return s.stopProcesses(ctx)
+}
+
+// Release ends the API server and its kine, unless a takeover has begun to use them.
+func (s *Standby) Release(ctx context.Context) error {
+	s.work.Lock()
+	defer s.work.Unlock()
+	s.mu.Lock()
+	takingOver := s.takingOver
+	s.mu.Unlock()
+	if takingOver {
+		return nil
+	}
 	return s.stopProcesses(ctx)
 }
 

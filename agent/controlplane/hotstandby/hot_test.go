@@ -9,7 +9,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -21,12 +20,14 @@ import (
 
 // board imitates systemd and the firewall of a host, and remembers what it was told.
 type board struct {
-	mu     sync.Mutex
-	did    []string
-	active map[string]bool
-	kine   []string
-	starts chan struct{} // if set, the API server starts when this is closed
-	fails  string        // the order that fails
+	mu      sync.Mutex
+	did     []string
+	active  map[string]bool
+	sub     string // if set, an active API server is still starting, in this substate
+	kine    []string
+	starts  chan struct{} // if set, the API server starts when this is closed
+	waiting chan struct{} // delivers when a start begins to wait for starts
+	fails   string        // the order that fails
 }
 
 func (b *board) do(format string, args ...any) error {
@@ -56,6 +57,7 @@ func (b *board) set(unit string, active bool) {
 
 func (b *board) Start(ctx context.Context, unit string) error {
 	if b.starts != nil {
+		b.waiting <- struct{}{}
 		select {
 		case <-b.starts:
 		case <-ctx.Done():
@@ -77,6 +79,9 @@ func (b *board) Signal(_ context.Context, unit string, s syscall.Signal) error {
 func (b *board) State(_ context.Context, unit string) (systemd.State, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.active[unit] && unit == "api.service" && b.sub != "" {
+		return systemd.State{Active: "activating", Sub: b.sub, PID: 1}, nil
+	}
 	if b.active[unit] {
 		return systemd.State{Active: "active"}, nil
 	}
@@ -133,6 +138,8 @@ func newStandby(t *testing.T) (*Standby, *board) {
 
 const (
 	started = "install the identity, close the port, serve the copy, start api.service"
+	paused  = "stopped (signal) api.service, end the copy's kine"
+	resumed = "continued api.service, open the port, start api.service"
 	ended   = "kill api.service, stop api.service, end the copy's kine, open the port"
 )
 
@@ -156,7 +163,7 @@ func TestTakeover(t *testing.T) {
 	if err := s.Warm(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got, want := b.took(), "stopped (signal) api.service, end the copy's kine"; got != want {
+	if got, want := b.took(), paused; got != want {
 		t.Errorf("before the copy moves it did: %s\nwant: %s", got, want)
 	}
 	s.Resume(t.Context(), "kine.service")
@@ -164,13 +171,16 @@ func TestTakeover(t *testing.T) {
 		t.Error("the API server counts before the datastore is there")
 	}
 	s.Resume(t.Context(), "api.service")
-	if got, want := b.took(), "continued api.service, open the port"; got != want {
+	if got, want := b.took(), resumed; got != want {
 		t.Errorf("with the datastore it did: %s\nwant: %s", got, want)
 	}
 	if _, err := ReadMark(s.cfg.markPath); !errors.Is(err, fs.ErrNotExist) || s.Exempt("api.service") {
 		t.Errorf("the API server is still the standby's: %v", err)
 	}
-	if err := s.Cool(t.Context()); err != nil || b.took() != "" {
+	if !s.StartedOnReplica() {
+		t.Error("the resumed API server counts as one that has only known the real datastore")
+	}
+	if err := s.Cool(t.Context()); err != nil || b.took() != "" || s.StartedOnReplica() {
 		t.Errorf("the end of the mastership is not its concern: %v", err)
 	}
 	b.set("api.service", false)
@@ -235,23 +245,63 @@ func TestEnd(t *testing.T) {
 	})
 }
 
-// TestTakeoverWhileStarting has a takeover begin while the API server starts on the copy.
+// TestTakeoverWhileStarting has a takeover begin while the API server starts on the copy. It keeps a program that runs.
 func TestTakeoverWhileStarting(t *testing.T) {
+	for sub, want := range map[string]string{"start": paused, "condition": ended} {
+		s, b := newStandby(t)
+		b.sub = sub
+		b.starts = make(chan struct{})
+		b.waiting = make(chan struct{})
+		done := make(chan error, 1)
+		go func() { done <- s.Warm(t.Context()) }()
+		<-b.waiting
+		b.took()
+		s.Hold(t.Context(), true)
+		if err := <-done; (err == nil) != (want == paused) {
+			t.Errorf("in %s, Warm returned %v", sub, err)
+		}
+		if got := b.took(); got != want {
+			t.Errorf("in %s it did: %s\nwant: %s", sub, got, want)
+		}
+	}
+}
+
+// TestLongPause checks that an API server whose start may have timed out during the pause is started anew.
+func TestLongPause(t *testing.T) {
+	for _, c := range []struct {
+		ran, pause time.Duration
+		want       string
+	}{
+		{4 * time.Second, 2 * time.Second, resumed},
+		{4 * time.Second, 25 * time.Second, ended},
+		{time.Hour, 25 * time.Second, resumed},
+	} {
+		s, b := newStandby(t)
+		now := time.Hour
+		s.cfg.Clock = func() time.Duration { return now }
+		s.warmUp(t, b)
+		now += c.ran
+		s.Hold(t.Context(), true)
+		b.took()
+		now += c.pause
+		s.Resume(t.Context(), "api.service")
+		if got := b.took(); got != c.want {
+			t.Errorf("after a run of %v and a pause of %v it did: %s\nwant: %s", c.ran, c.pause, got, c.want)
+		}
+	}
+}
+
+func TestRelease(t *testing.T) {
 	s, b := newStandby(t)
-	b.starts = make(chan struct{})
-	done := make(chan error, 1)
-	go func() { done <- s.Warm(t.Context()) }()
-	for !s.Exempt("api.service") {
-		time.Sleep(time.Millisecond)
+	s.warmUp(t, b)
+	if err := s.Release(t.Context()); err != nil || b.took() != ended {
+		t.Errorf("the API server runs on: %v", err)
 	}
+	s.warmUp(t, b)
 	s.Hold(t.Context(), true)
-	if err := <-done; err == nil {
-		t.Error("Warm did not notice the takeover")
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.active["api.service"] || !slices.Contains(b.did, "kill api.service") && slices.Contains(b.did, "start api.service") {
-		t.Errorf("the API server runs on: %v", b.did)
+	b.took()
+	if err := s.Release(t.Context()); err != nil || b.took() != "" {
+		t.Errorf("the takeover has lost its API server: %v", err)
 	}
 }
 

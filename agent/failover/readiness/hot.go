@@ -2,6 +2,7 @@ package readiness
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"relevo.dev/relevo/agent/lease"
@@ -22,6 +23,9 @@ const (
 func (c *Checker) runHotStandby(ctx context.Context) error {
 	if c.host.Hot == nil {
 		return nil
+	}
+	if !c.host.AlwaysHot() {
+		return c.warmOnSilence(ctx)
 	}
 	ticker := time.NewTicker(hotCheckInterval)
 	defer ticker.Stop()
@@ -56,5 +60,75 @@ func (c *Checker) runHotStandby(ctx context.Context) error {
 			retry.Reset()
 		}
 		wasHot = hot
+	}
+}
+
+const (
+	// warmMemory is the memory that must be available to start the API server before this host has the lease, in bytes:
+	// what the server and its kine take, and the reserve at which they are stopped again.
+	warmMemory = 450 << 20
+	// warmLimit is how long that API server waits for a takeover. Without a quorum none may come for hours.
+	warmLimit         = time.Minute
+	warmCheckInterval = time.Second
+)
+
+// warmOnSilence starts the API server on the replica each time the master seems lost, until ctx ends. So a host that
+// cannot keep it running still uses the wait for the lease.
+func (c *Checker) warmOnSilence(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-c.silenceBegan:
+		}
+		free, _ := c.monitor.Latest().MemoryAvailable.Get()
+		if free < warmMemory {
+			continue
+		}
+		if err := c.warmWhileSilent(ctx); err != nil && ctx.Err() == nil {
+			c.log.Info("the API server does not run on this standby: a takeover has to start it", "why", err)
+		}
+	}
+}
+
+// warmWhileSilent runs the API server on the replica until a takeover uses it, a master is heard, or warmLimit is over.
+func (c *Checker) warmWhileSilent(ctx context.Context) error {
+	if a := c.host.Address; a != nil {
+		// A master that is only busy, or whose agent restarts, still answers for the virtual IP.
+		if owner, err := a.Owner(ctx); owner != nil || err != nil {
+			return err
+		}
+	}
+	begin := c.cluster.Clock()
+	needed := func() bool {
+		now := c.cluster.Clock()
+		return now-c.host.Follower.Position().FreshAt >= SilentAfter && now-begin < warmLimit
+	}
+	if c.cluster.Phase() != lease.Standby || !c.host.Follower.Position().Complete || !needed() {
+		return nil
+	}
+	c.log.Info("the master seems lost: the API server starts on the replica")
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	whileNeeded, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watcher.Go(func() {
+		for wait.For(whileNeeded, warmCheckInterval) {
+			if c.cluster.Phase() == lease.Standby && !needed() {
+				c.log.Info("this host has not taken over: the API server on the replica ends")
+				cancel()
+			}
+		}
+	})
+	for {
+		if err := c.host.Hot.Warm(whileNeeded); err != nil && whileNeeded.Err() == nil {
+			return err
+		}
+		if !wait.For(whileNeeded, warmCheckInterval) {
+			return c.host.Hot.Release(context.WithoutCancel(ctx))
+		}
+		if hot, _, _ := c.host.Hot.Hot(); !hot {
+			return nil // a takeover has it, or has ended it
+		}
 	}
 }

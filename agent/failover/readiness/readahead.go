@@ -58,6 +58,7 @@ func (c *Checker) readAhead(ctx context.Context) error {
 		}
 		readFor = heardAt
 		wait.Wake(c.masterSilent)
+		wait.Wake(c.silenceBegan)
 		if c.testWriteBegan.CompareAndSwap(0, int64(c.cluster.Clock())) {
 			writes.Go(func() {
 				_ = c.host.Data.TryWrite(ctx) // only its duration matters here
@@ -100,7 +101,7 @@ func (c *Checker) Prepare(ctx context.Context, why string) {
 
 // coldPrograms lists the programs that a takeover has to start, in that order.
 func (c *Checker) coldPrograms() (paths []string) {
-	if c.host.Hot != nil {
+	if c.host.AlwaysHot() {
 		if hot, _, _ := c.host.Hot.Hot(); hot {
 			return nil // a hot standby runs them already; reading their unused parts would only keep the card busy
 		}

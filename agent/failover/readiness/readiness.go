@@ -47,6 +47,7 @@ type Checker struct {
 	ownRevision     atomic.Uint64      // see LastOwnRevision
 	silenceTimer    *time.Timer        // see scheduleReadAhead
 	masterSilent    chan struct{}      // see MasterSilent
+	silenceBegan    chan struct{}      // wakes warmOnSilence
 	testWriteBegan  atomic.Int64       // see diskBusy; 0 = no write is under way
 	readSlot        chan struct{}      // a lock: OwnRevision has only one read under way
 	inspectRequests chan chan struct{} // see InspectNow
@@ -85,6 +86,7 @@ func New(d *cluster.Directory, h *host.Host, t *takeover.Takeover, j *takeover.J
 		readSlot:          make(chan struct{}, 1),
 		silenceTimer:      time.NewTimer(lease.Forever),
 		masterSilent:      make(chan struct{}, 1),
+		silenceBegan:      make(chan struct{}, 1),
 		inspectRequests:   make(chan chan struct{}),
 		promotableChanged: make(chan struct{}, 1),
 		historyChanged:    make(chan struct{}, 1),

@@ -57,7 +57,7 @@ type Checker struct {
 
 // New makes a Checker.
 func New(c *cluster.Directory, h *host.Host, s *mastership.Supervisor, log *timeline.Log) *Checker {
-	return &Checker{cluster: c, leases: s, timeline: log, node: c.Config.Node, hot: h != nil && h.Hot != nil, found: make(chan struct{}, 1)}
+	return &Checker{cluster: c, leases: s, timeline: log, node: c.Config.Node, hot: h != nil && h.AlwaysHot(), found: make(chan struct{}, 1)}
 }
 
 // Register mounts the callback.
