@@ -53,8 +53,10 @@ rm -rf var/lib/apt/lists/* var/cache/apt/archives/*.deb
 for u in apt-daily.timer apt-daily-upgrade.timer e2scrub_all.timer fstrim.timer console-getty.service getty.target; do
 	ln -sf /dev/null "etc/systemd/system/$u"
 done
-mkdir -p var/log/journal etc/systemd/journald.conf.d
-printf '[Journal]\nStorage=persistent\nRateLimitIntervalSec=0\nSystemMaxUse=200M\nSyncIntervalSec=5s\n' >etc/systemd/journald.conf.d/rlv.conf
+# As on Raspberry Pi OS, a boot begins with an empty journal, and Avahi announces the host.
+mkdir -p etc/systemd/journald.conf.d
+printf '[Journal]\nStorage=volatile\nRateLimitIntervalSec=0\nRuntimeMaxUse=200M\n' >etc/systemd/journald.conf.d/rlv.conf
+sed -i 's/^#*publish-workstation=.*/publish-workstation=yes/' etc/avahi/avahi-daemon.conf
 `
 
 // tools maps each program that this package runs to its Debian package.

@@ -199,11 +199,14 @@ func (h *Host) WaitUnit(ctx context.Context, unit, state string) error {
 	return err
 }
 
-// Journal returns the host's journal of all boots, of some units or of all. It reads the disk, so
-// it works for hosts that are off or frozen.
+// Journal returns the host's journal of all boots, of some units or of all. It reads the files from
+// outside, so it works for hosts that are off or frozen.
 func (h *Host) Journal(ctx context.Context, units ...string) (string, error) {
-	args := []string{"journalctl", "--directory=" + h.dir + "/root/var/log/journal",
-		"--no-pager", "--quiet", "--output=short-iso-precise"}
+	files := h.dir + "/journal/*/*/*.journal*" // by boot and machine ID
+	if found, err := filepath.Glob(h.lab.path(files)); len(found) == 0 {
+		return "", err
+	}
+	args := []string{"journalctl", "--file=" + files, "--no-pager", "--quiet", "--output=short-iso-precise"}
 	for _, u := range units {
 		args = append(args, "--unit="+u)
 	}

@@ -27,7 +27,7 @@ type Host struct {
 	number    int
 	traces    bool // it has had tracefs
 	machineID string
-	dir       string // card, root and console.log, in the lab's mount namespace
+	dir       string // card, root, journal and console.log, in the lab's mount namespace
 	cgroup    string // of everything the host runs, in the lab's mount namespace
 
 	profile               Profile   // zero = a fast host
@@ -189,6 +189,12 @@ func (h *Host) container() (*exec.Cmd, error) {
 		"--register=no", "--keep-unit", "--network-namespace-path=/run/netns/"+h.Name,
 		"--capability=all", "--drop-capability=CAP_SYS_TIME", // the clock is this machine's
 		"--system-call-filter=@keyring", "--resolv-conf=off", "--timezone=off", "--link-journal=no", "--console=read-only")
+	// The host sees only the journal of this boot, as if it were in memory. Journal reads those of all boots.
+	journal := fmt.Sprintf("%s/journal/%d", h.dir, time.Now().UnixNano())
+	if err := os.MkdirAll(h.lab.path(journal), 0o755); err != nil {
+		return nil, err
+	}
+	c.Args = append(c.Args, "--bind="+journal+":/run/log/journal")
 	if h.lab.opts.Apps { // the overlays of containers cannot write to the overlay that is the host's root
 		dir := h.dir + "/card/containerd"
 		if err := os.MkdirAll(h.lab.path(dir), 0o700); err != nil {

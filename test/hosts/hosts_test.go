@@ -141,6 +141,9 @@ func TestHosts(t *testing.T) {
 			}
 			return err
 		}))
+		if log := must(n1.Run(seconds(t, 10), "journalctl", "--unit=avahi-daemon.service"))(t); strings.Count(log, "Started avahi-daemon.service") > 1 {
+			t.Errorf("the host's own journal has outlived its power:\n%s", log)
+		}
 	})
 
 	t.Run("shutdown and reboot", func(t *testing.T) {

@@ -27,8 +27,6 @@ if ! [ -e card.img ]; then
 	units=more/etc/systemd/system id=/proc/sys/kernel/random/boot_id
 	mkdir -p $units/relevo.service.d
 	printf '%s\n' [Unit] Requires=boot-id.service After=boot-id.service [Service] BindReadOnlyPaths=/run/boot_id:$id >$units/relevo.service.d/boot-id.conf
-	# The journal is lost with the card.
-	printf '%s\n' [Service] StandardOutput=journal+console >$units/relevo.service.d/console.conf
 	# nspawn has mounted a deleted file there, over which nothing can be mounted.
 	printf '%s\n' [Service] Type=oneshot RemainAfterExit=yes \
 		"ExecStart=sh -ec 'cat $id >/run/boot_id; umount $id; mount --bind /run/boot_id $id'" >$units/boot-id.service

@@ -96,7 +96,7 @@ func logHosts(t testing.TB, l *Lab) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	for _, h := range l.Hosts() {
-		if h.isSlow() { // or its journal may be out of reach
+		if h.isSlow() { // or a command on it may hang
 			if err := errors.Join(h.SetSpeed(Speed{}), h.ThawCard()); err != nil {
 				t.Log(err)
 			}
