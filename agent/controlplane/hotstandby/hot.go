@@ -21,15 +21,13 @@ const replicaService = "relevo-standby-datastore"
 
 // Manager is the part of systemd that a Standby uses.
 type Manager interface {
+	Cleaner
 	Start(ctx context.Context, unit string) error
-	Stop(ctx context.Context, unit string) error
-	Kill(ctx context.Context, unit string) error
 	Signal(ctx context.Context, unit string, s syscall.Signal) error
 	State(ctx context.Context, unit string) (systemd.State, error)
 	CommandLine(ctx context.Context, unit string) (argv, env []string, err error)
 	User(ctx context.Context, unit string) (uid int, err error)
 	StartService(ctx context.Context, s systemd.Service) error
-	EndSandbox(ctx context.Context, name string) error
 }
 
 // Config describes the control plane of this host.
@@ -391,6 +389,7 @@ func (s *Standby) stopProcesses(ctx context.Context) error {
 type Cleaner interface {
 	Stop(ctx context.Context, unit string) error
 	Kill(ctx context.Context, unit string) error
+	ResetFailed(ctx context.Context, unit string) error
 	EndSandbox(ctx context.Context, name string) error
 }
 
@@ -408,8 +407,10 @@ func clean(ctx context.Context, m Cleaner, markPath string, openPorts func(conte
 	if err != nil {
 		return err
 	}
-	// The API server is killed first: it has no clients, so a graceful stop would only take time.
-	err = errors.Join(m.Kill(ctx, mark.Unit), m.Stop(ctx, mark.Unit), m.EndSandbox(ctx, replicaService), openPorts(ctx))
+	// The API server is killed first: it has no clients, so a graceful stop would only take time. systemd counts
+	// that as a failure, which would leave the host degraded.
+	err = errors.Join(m.Kill(ctx, mark.Unit), m.Stop(ctx, mark.Unit), m.ResetFailed(ctx, mark.Unit),
+		m.EndSandbox(ctx, replicaService), openPorts(ctx))
 	if err != nil {
 		return err
 	}

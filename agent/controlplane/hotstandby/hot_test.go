@@ -72,7 +72,8 @@ func (b *board) Stop(_ context.Context, unit string) error {
 	b.set(unit, false)
 	return b.do("stop %s", unit)
 }
-func (b *board) Kill(_ context.Context, unit string) error { return b.do("kill %s", unit) }
+func (b *board) Kill(_ context.Context, unit string) error        { return b.do("kill %s", unit) }
+func (b *board) ResetFailed(_ context.Context, unit string) error { return b.do("reset %s", unit) }
 func (b *board) Signal(_ context.Context, unit string, s syscall.Signal) error {
 	return b.do("%v %s", s, unit)
 }
@@ -140,7 +141,7 @@ const (
 	started = "install the identity, close the port, serve the copy, start api.service"
 	paused  = "stopped (signal) api.service, end the copy's kine"
 	resumed = "continued api.service, open the port, start api.service"
-	ended   = "kill api.service, stop api.service, end the copy's kine, open the port"
+	ended   = "kill api.service, stop api.service, reset api.service, end the copy's kine, open the port"
 )
 
 func (s *Standby) warmUp(t *testing.T, b *board) {
