@@ -163,13 +163,18 @@ func (r *everydayRun) play(number int, e everydayEvent) {
 	notes := c.causeFaults(e.faultPair, roles)
 	if e.cutsPower() { // the host stays off until another one serves
 		ws[1].waitFor(t, 8, 5*time.Minute)
+		// keepalived returns the address to that host, whose boot does not start the service again.
+		service.waitAnswers(t)
+		service.stop()
 	}
 	c.repairHosts(e.faultPair, roles)
 	r.settle()
 	ws[1].waitFor(t, 20, 5*time.Minute)
 	ws.end()
-	service.waitAnswers(t)
-	service.stop()
+	if !e.cutsPower() {
+		service.waitAnswers(t)
+		service.stop()
+	}
 
 	_, fresh := gaps(service.fresh)
 	_, kept := gaps(service.kept)
