@@ -2,6 +2,8 @@ package readiness
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -81,30 +83,42 @@ func (c *Checker) warmOnSilence(ctx context.Context) error {
 			return nil
 		case <-c.silenceBegan:
 		}
-		free, _ := c.monitor.Latest().MemoryAvailable.Get()
-		if free < warmMemory {
-			continue
-		}
 		if err := c.warmWhileSilent(ctx); err != nil && ctx.Err() == nil {
 			c.log.Info("the API server does not run on this standby: a takeover has to start it", "why", err)
 		}
 	}
 }
 
+// checkMayWarm returns the reason not to start the API server during a silence of the master, or nil.
+func (c *Checker) checkMayWarm(ctx context.Context) error {
+	if free, _ := c.monitor.Latest().MemoryAvailable.Get(); free < warmMemory {
+		return fmt.Errorf("less than %d MiB of memory are available", warmMemory>>20)
+	}
+	if !c.host.Follower.Position().Complete {
+		return errors.New("the replica is not complete")
+	}
+	if c.host.Address == nil {
+		return nil
+	}
+	// A master that is only busy, or whose agent restarts, still answers for the virtual IP.
+	owner, err := c.host.Address.Owner(ctx)
+	if owner != nil {
+		return fmt.Errorf("%s still answers for the virtual IP", owner)
+	}
+	return err
+}
+
 // warmWhileSilent runs the API server on the replica until a takeover uses it, a master is heard, or warmLimit is over.
 func (c *Checker) warmWhileSilent(ctx context.Context) error {
-	if a := c.host.Address; a != nil {
-		// A master that is only busy, or whose agent restarts, still answers for the virtual IP.
-		if owner, err := a.Owner(ctx); owner != nil || err != nil {
-			return err
-		}
+	if err := c.checkMayWarm(ctx); err != nil {
+		return err
 	}
 	begin := c.cluster.Clock()
 	needed := func() bool {
 		now := c.cluster.Clock()
 		return now-c.host.Follower.Position().FreshAt >= SilentAfter && now-begin < warmLimit
 	}
-	if c.cluster.Phase() != lease.Standby || !c.host.Follower.Position().Complete || !needed() {
+	if c.cluster.Phase() != lease.Standby || !needed() {
 		return nil
 	}
 	c.log.Info("the master seems lost: the API server starts on the replica")
