@@ -84,7 +84,7 @@ func (c *Checker) warmOnSilence(ctx context.Context) error {
 		case <-c.silenceBegan:
 		}
 		if err := c.warmWhileSilent(ctx); err != nil && ctx.Err() == nil {
-			c.log.Info("the API server does not run on this standby: a takeover has to start it", "why", err)
+			c.log.Info("the API server did not start while the master was silent", "why", err)
 		}
 	}
 }
@@ -110,17 +110,21 @@ func (c *Checker) checkMayWarm(ctx context.Context) error {
 
 // warmWhileSilent runs the API server on the replica until a takeover uses it, a master is heard, or warmLimit is over.
 func (c *Checker) warmWhileSilent(ctx context.Context) error {
-	if err := c.checkMayWarm(ctx); err != nil {
-		return err
-	}
 	begin := c.cluster.Clock()
 	needed := func() bool {
 		now := c.cluster.Clock()
 		return now-c.host.Follower.Position().FreshAt >= SilentAfter && now-begin < warmLimit
 	}
+	// A replica that lags behind a busy card is as old as one without a master, and the master may be lost later.
+	for why := c.checkMayWarm(ctx); why != nil; why = c.checkMayWarm(ctx) {
+		if !wait.For(ctx, warmCheckInterval) || c.cluster.Phase() != lease.Standby || !needed() {
+			return why
+		}
+	}
 	if c.cluster.Phase() != lease.Standby || !needed() {
 		return nil
 	}
+	begin = c.cluster.Clock()
 	c.log.Info("the master seems lost: the API server starts on the replica")
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
