@@ -56,8 +56,9 @@ func bugreportTests(t *testing.T, c *cluster) {
 		n.must(t, "systemctl kill --kill-who main --signal STOP relevo")
 		makeBugreport(t, n, secrets)
 		n.waitPrints(t, "journalctl --unit relevo", "Watchdog timeout")
+		n.waitPrints(t, "cat /var/lib/relevo/agent.log", "result=watchdog")
 		makeBugreport(t, n, secrets)
-		wantInBugreport(t, n, map[string]string{"journal.txt": "Watchdog timeout"})
+		wantInBugreport(t, n, map[string]string{"journal.txt": "Watchdog timeout", "last-lines.txt": "result=watchdog"})
 	})
 
 	t.Run("while journald hangs", func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/failover/fence"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/lease/leasefile"
+	"relevo.dev/relevo/agent/util/lastlines"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -41,10 +42,14 @@ func newFenceCommand() *cobra.Command {
 		if err := hotstandby.Clean(cmd.Context(), manager); err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "fence: %v\n", err)
 		}
-		if _, agentEnded := os.LookupEnv("SERVICE_RESULT"); !agentEnded { // Only systemd sets it, for ExecStopPost=.
+		result, agentEnded := os.LookupEnv("SERVICE_RESULT") // Only systemd sets it, for ExecStopPost=.
+		if !agentEnded {
 			return fencer.RunByHand(cmd.Context(), *now)
 		}
 		err := fencer.Run(cmd.Context(), *now)
+		if result != "success" { // An agent that hung or was killed could not log that, and the journal may be in memory.
+			slog.New(lastlines.Handler(lastlines.Pending)).Warn("the agent has failed", "result", result, "status", os.Getenv("EXIT_STATUS"))
+		}
 		if !manager.Restarting(cmd.Context(), host.Unit) {
 			fencer.StartWorker(cmd.Context())
 		}
