@@ -51,7 +51,7 @@ func doubtControlPlane(findings []api.Finding, inspected, compared bool) {
 		case f.Check != ControlPlaneCheck || f.Result != api.FindingOK:
 		case !inspected:
 			f.Result = api.FindingUnknown
-			f.What = "it could not be inspected in time; the last inspection found nothing"
+			f.What = "it could not be inspected in time; the last inspection found no fault"
 			f.Do = "run `relevo doctor` again; if this stays, the master does not answer, or a disk hangs (`journalctl -k`)"
 		case !compared:
 			*f = NotCompared
@@ -81,7 +81,7 @@ func (r *Reporter) agentFindings() (out []api.Finding) {
 	case r.host.AlwaysHot():
 		out = append(out, describeHot(r.host.Hot.Hot()))
 	case r.host.Hot != nil:
-		out = append(out, api.Finding{Check: hotCheck, Result: api.FindingOK, What: "the API server starts only when the master is lost: " + r.host.NotHotReason})
+		out = append(out, api.Finding{Check: hotCheck, Result: api.FindingOK, What: "the API server starts only when the master falls silent: " + r.host.NotHotReason})
 	}
 	if c := r.cluster.Live.Load().Candidate; c != nil {
 		out = append(out, describePodFailover(c.PodFailover))

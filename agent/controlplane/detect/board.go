@@ -34,7 +34,7 @@ func Board(root string, candidate bool) []api.Finding {
 // checkMemoryCgroup checks for the memory cgroup, in version 2 or 1, without which no kubelet starts. The firmware of a
 // Raspberry Pi disables it.
 func (h hostRoot) checkMemoryCgroup() api.Finding {
-	f := api.Finding{Check: "memory cgroup", Result: api.FindingOK, What: "there"}
+	f := api.Finding{Check: "memory cgroup", Result: api.FindingOK, What: "the kernel has it, as a kubelet requires"}
 	if strings.Contains(" "+strings.TrimSpace(string(h.read("sys/fs/cgroup/cgroup.controllers")))+" ", " memory ") {
 		return f
 	}

@@ -110,11 +110,12 @@ func unfinished(lastCheck string) api.Finding {
 func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report func(...api.Finding)) {
 	m := systemd.NewManager()
 	defer m.Close()
+	// These two are known at once, while the agent waits for seconds if a host is down.
+	report(checkBoard(cfg)...)
+	report(checkFirmware()...)
 	others, st := askOthers(ctx, c)
 	report(others...)
-	report(checkBoard(cfg)...)
 	report(checkCard(cfg.DataDir, cfg.LeaseTTL))
-	report(checkFirmware()...)
 	report(checkNetwork(ctx, cfg, host.WhoHas, st)...)
 	var packetSocket []api.Finding
 	if cfg.Candidate != nil && cfg.Candidate.VIP != nil {
