@@ -87,7 +87,7 @@ func coreExamples() map[string]string {
 		"relevo invite": `
   sudo relevo invite pi3 -o pi3.invitation
   sudo relevo invite pi3 | ssh pi3 'umask 077; cat >invitation'
-  ssh -t pi3 'sudo relevo join invitation; rm invitation'`,
+  ssh -t pi3 'sudo relevo join invitation && rm invitation'`,
 		"relevo rename": `
   sudo relevo rename kitchen`,
 		"relevo leave": `
@@ -147,7 +147,7 @@ func coreExamples() map[string]string {
 		"relevo kubernetes token": `
   sudo relevo kubernetes token | sudo install -m 600 /dev/stdin /etc/relevo/kubernetes.token
   sudo relevo kubernetes token | ssh pi3 'umask 077; cat >token'
-  ssh -t pi3 'sudo install -m 600 token /etc/relevo/kubernetes.token; rm token'`,
+  ssh -t pi3 'test -s token && sudo install -m 600 token /etc/relevo/kubernetes.token && rm token'`,
 
 		"relevo config check": `
   sudo relevo config check
