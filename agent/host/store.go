@@ -235,7 +235,7 @@ func datastoreOf(cp config.ControlPlane) datastore {
 	if cfg.Kind != config.DatastoreEtcd {
 		return datastore{own: replica.Kine(cfg.Path), copies: replica.KineCopies{}, rehearse: rehearse.Kine{}, lost: lost.Kine{}}
 	}
-	own := &etcd.Datastore{Dir: cfg.Path, URL: cfg.URL, CAFile: cfg.CAFile, CertFile: cfg.ClientCertFile, KeyFile: cfg.ClientKeyFile}
+	own := &etcd.Datastore{Dir: cfg.Path, Endpoint: etcd.Endpoint{URL: cfg.URL, CAFile: cfg.CAFile, CertFile: cfg.ClientCertFile, KeyFile: cfg.ClientKeyFile}}
 	return datastore{
 		own:      replica.Etcd{Datastore: own},
 		copies:   replica.EtcdCopies{},

@@ -230,7 +230,7 @@ func (r *recall) add(ctx context.Context, former plan.FormerClaim, from string) 
 	}
 	node := r.checkVolume(volume, nodes)
 	r.newHome = r.workload.hostOfNode(nodes, node)
-	claim := plan.Claim{Name: former.Name, Path: volume.Path(), Joining: true, Volume: encodeVolume(volume), Enclosed: true}
+	claim := plan.Claim{Claim: steps.Claim{Name: former.Name, Path: volume.Path(), Joining: true}, Volume: encodeVolume(volume), Enclosed: true}
 	r.recalls[len(r.recalls)-1].Joins = &claim
 	record.Claims = append(slices.Clip(record.Claims), claim)
 	r.Plan.Makes = append(r.Plan.Makes, "persistentvolume/"+volume.Metadata.Name+" anew, for the claim "+claim.Name)
