@@ -83,6 +83,7 @@ func Recipient(s string) (string, error) {
 	case strings.Count(key, "1") > 1 && len(key) != classicKeyLength: // age1NAME1…, rather than an l that was read as 1
 		return "", fmt.Errorf("%s: keys of age plugins and hardware tokens are not supported: %s", yamlread.Quote(s), advice)
 	default:
+		//lint:ignore SA1019 Owners bring classic keys.
 		_, err = age.ParseX25519Recipient(key)
 	}
 	if err != nil {

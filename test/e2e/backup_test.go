@@ -57,6 +57,7 @@ func backupTests(t *testing.T, c *cluster, o options) {
 	c.waitStandbyFresh(c.nodes[1].Name)
 	c.waitEnrolled()
 	then := c.storedObjects(n4)
+	//lint:ignore SA1019 Most backups have a classic key.
 	key, err := age.GenerateX25519Identity()
 	ok(t, err)
 	var plain, sealed string
@@ -151,6 +152,7 @@ func (c *cluster) backUpFromMaster(t *testing.T, on *node, key *age.X25519Identi
 	b := on.backUp(t, "--nightly -r "+key.Recipient().String())
 	on.waitPrints(t, "grep -A5 ^backup: /etc/relevo/relevo.yaml", key.Recipient().String())
 	on.fails(t, "relevo backup check "+b.File, "it is encrypted; --key")
+	//lint:ignore SA1019 Most backups have a classic key.
 	other, err := age.GenerateX25519Identity()
 	ok(t, err)
 	on.fails(t, "echo "+other.String()+" | relevo backup check --key - "+b.File, "encrypted to another key")

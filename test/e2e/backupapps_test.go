@@ -26,6 +26,7 @@ func TestBackupApplications(t *testing.T) {
 	n3.plugStick(t, 128)
 	n3.putNotes(t, "notes")
 	guest := c.visitor("guest", n3.installs(t, "notes --on n2 --copy-on n1")[0])
+	//lint:ignore SA1019 Most backups have a classic key.
 	key, err := age.GenerateX25519Identity()
 	ok(t, err)
 	n3.must(t, "echo "+key.String()+" >/root/key")

@@ -53,6 +53,7 @@ func open(t testing.TB, file []byte, keys ...Key) error {
 }
 
 func newKey(t testing.TB) *age.X25519Identity {
+	//lint:ignore SA1019 Most backups have a classic key.
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)

@@ -30,6 +30,7 @@ var ErrWrongKey = errors.New("it is encrypted to another key")
 func Seal(w io.Writer, recipients []string) (_ io.WriteCloser, once []Key, err error) {
 	var s sealer
 	if len(recipients) > 0 {
+		//lint:ignore SA1019 Owners bring classic keys.
 		to, err := age.ParseRecipients(strings.NewReader(strings.Join(recipients, "\n")))
 		if err != nil {
 			return nil, nil, err
@@ -57,6 +58,7 @@ func generateKeyLike(other age.Recipient) (Key, age.Recipient, error) {
 		}
 		return key, key.Recipient(), nil
 	}
+	//lint:ignore SA1019 Owners bring classic keys.
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, nil, err

@@ -103,6 +103,7 @@ func TestWriteTellsWhatItLacks(t *testing.T) {
 }
 
 func TestCheckAndFindData(t *testing.T) {
+	//lint:ignore SA1019 Most backups have a classic key.
 	key, _ := age.GenerateX25519Identity()
 	w := writer(t, running("git", "torn", "wiki"))
 	w.Config.Backup = config.Backup{Applications: true, Recipients: []string{key.Recipient().String()}}

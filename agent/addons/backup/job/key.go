@@ -45,6 +45,7 @@ func MakeKey(path string) (*age.X25519Identity, error) {
 	if kind, err := storage.InMemory("/", filepath.Dir(path)); err == nil && kind != "" {
 		return nil, fmt.Errorf("a key in %s would be lost at the next boot (%s): %s", path, kind, advice)
 	}
+	//lint:ignore SA1019 Debian's age cannot open a backup with a post-quantum key.
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		return nil, err

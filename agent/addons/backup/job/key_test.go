@@ -15,6 +15,7 @@ import (
 )
 
 func TestChooseSealing(t *testing.T) {
+	//lint:ignore SA1019 Most backups have a classic key.
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)
@@ -50,6 +51,7 @@ func TestScheduleOnNewCardWaitsForTheKey(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(stick.Path, folder.Name("home", time.Now(), encrypted)), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
+		//lint:ignore SA1019 Most backups have a classic key.
 		got, err := Write{MakeKey: age.GenerateX25519Identity}.chooseSealing(stick, api.BackupWriter{})
 		if err != nil || (got.key != "") != encrypted || got.waits == encrypted {
 			t.Errorf("beside a backup that is encrypted: %t, it chooses %+v (%v)", encrypted, got, err)

@@ -31,6 +31,7 @@ func newHost(t *testing.T, dir, clusterID, owner string) *testHost {
 }
 
 func (h *testHost) encrypt() {
+	//lint:ignore SA1019 Most backups have a classic key.
 	key, _ := age.GenerateX25519Identity()
 	h.Config.Backup.Recipients = []string{key.Recipient().String()}
 }
