@@ -40,12 +40,15 @@ func (m *Manager) Watchdog(ctx context.Context) (Watchdog, error) {
 		return Watchdog{}, fmt.Errorf("ask systemd for its watchdog: %w", err)
 	}
 	const infinity = math.MaxUint64
-	usec, _ := strconv.ParseUint(managerProperty(conn, "RuntimeWatchdogUSec"), 10, 64)
-	lastPing, _ := strconv.ParseUint(managerProperty(conn, "WatchdogLastPingTimestampMonotonic"), 10, 64)
+	usec, _ := strconv.ParseUint(managerProperty(ctx, conn, "RuntimeWatchdogUSec"), 10, 64)
+	lastPing, _ := strconv.ParseUint(managerProperty(ctx, conn, "WatchdogLastPingTimestampMonotonic"), 10, 64)
 	watchdog := Watchdog{
 		Wanted: usec > 0,
-		Device: managerProperty(conn, "WatchdogDevice"),
+		Device: managerProperty(ctx, conn, "WatchdogDevice"),
 		Pinged: lastPing > 0 && lastPing != infinity,
+	}
+	if err := ctx.Err(); err != nil { // or a question without an answer would count as a watchdog that is off
+		return Watchdog{}, fmt.Errorf("ask systemd for its watchdog: %w", err)
 	}
 	if usec != infinity {
 		watchdog.Runtime = time.Duration(usec) * time.Microsecond
@@ -54,8 +57,8 @@ func (m *Manager) Watchdog(ctx context.Context) (Watchdog, error) {
 }
 
 // managerProperty returns a property of PID 1 as plain text, or "" if this systemd is too old to have it.
-func managerProperty(conn *dbus.Conn, name string) string {
-	text, err := conn.GetManagerProperty(name)
+func managerProperty(ctx context.Context, conn *dbus.Conn, name string) string {
+	text, err := conn.GetManagerPropertyContext(ctx, name)
 	if err != nil {
 		return ""
 	}
