@@ -304,13 +304,11 @@ func (u *Units) environmentLine() string {
 	return "EnvironmentFile=-" + u.cfg.EnvironmentFile + "\n"
 }
 
-// optionalLines matches the lines of a drop-in that a running unit does not need: EnvironmentFile= matters in a
-// takeover, and AssertPathExists= on a standby.
-var optionalLines = regexp.MustCompile(`(?m)^(\[Unit\]|AssertPathExists=.*|EnvironmentFile=.*)\n`)
-
 // isUsableOldDropIn reports whether installed, which an earlier release or configuration has left, is good enough for a
 // unit that already runs.
 func (u *Units) isUsableOldDropIn(installed string, killAll bool) bool {
+	// A running unit does not need these lines: EnvironmentFile= matters in a takeover, and AssertPathExists= on a standby.
+	optionalLines := regexp.MustCompile(`(?m)^(\[Unit\]|AssertPathExists=.*|EnvironmentFile=.*)\n`)
 	return optionalLines.ReplaceAllString(installed, "") == optionalLines.ReplaceAllString(u.dropIn(killAll), "")
 }
 
