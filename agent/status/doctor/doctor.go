@@ -6,6 +6,7 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"sync"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -52,30 +53,42 @@ func Examine(ctx context.Context, cfg *config.Config, c *api.Client) []api.Findi
 // Findings runs every check, and yields each finding as soon as it is known. c is the client of an agent, which adds
 // what the other members find; nil = none. When ctx ends, a last finding stands for the remaining checks.
 func Findings(ctx context.Context, cfg *config.Config, c *api.Client) iter.Seq[api.Finding] {
-	return stream(ctx, func(ctx context.Context, report func(...api.Finding)) { runChecks(ctx, cfg, c, report) })
+	return stream(ctx, func(ctx context.Context, report, relay reporter) { runChecks(ctx, cfg, c, report, relay) })
 }
+
+// reporter passes findings on.
+type reporter func(...api.Finding)
 
 // stream yields what checks reports until ctx ends, and then abandons checks: a system call on a disk that hangs
 // ignores ctx. Later findings would be false, since a check cannot tell its lack of time from a missing program.
-func stream(ctx context.Context, checks func(ctx context.Context, report func(...api.Finding))) iter.Seq[api.Finding] {
+// report is for the checks that run in turn, and relay for the agent's findings, which come at any time.
+func stream(ctx context.Context, checks func(ctx context.Context, report, relay reporter)) iter.Seq[api.Finding] {
 	return func(yield func(api.Finding) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		reports := make(chan []api.Finding)
-		go func() {
-			defer close(reports)
-			checks(ctx, func(more ...api.Finding) {
+		relayed := make(chan []api.Finding)
+		sendTo := func(to chan<- []api.Finding) reporter {
+			return func(more ...api.Finding) {
 				select {
-				case reports <- more:
+				case to <- more:
 				case <-ctx.Done():
 				}
-			})
+			}
+		}
+		go func() {
+			defer close(reports)
+			checks(ctx, sendTo(reports), sendTo(relayed))
 		}()
 		lastCheck := ""
 		for running := true; running; {
 			var more []api.Finding
 			select {
 			case more, running = <-reports:
+				if len(more) > 0 && ctx.Err() == nil {
+					lastCheck = more[len(more)-1].Check
+				}
+			case more = <-relayed:
 			case <-ctx.Done():
 			}
 			if ctx.Err() != nil {
@@ -86,7 +99,6 @@ func stream(ctx context.Context, checks func(ctx context.Context, report func(..
 				if !yield(f) {
 					return
 				}
-				lastCheck = f.Check
 			}
 		}
 	}
@@ -106,27 +118,29 @@ func unfinished(lastCheck string) api.Finding {
 	}
 }
 
-// runChecks runs the checks that apply to this host, one after the other.
-func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report func(...api.Finding)) {
+// runChecks runs the checks that apply to this host, one after the other. Meanwhile it asks the agent, which waits for
+// seconds if a host is down. So the checks that need its answer come last.
+func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report, relay reporter) {
 	m := systemd.NewManager()
 	defer m.Close()
-	// These two are known at once, while the agent waits for seconds if a host is down.
+	agentStatus := sync.OnceValue(func() *api.Status { return askStatus(ctx, c, relay) })
+	agentFindings := sync.OnceValue(func() (found []api.Finding) {
+		if agentStatus() != nil {
+			found = askOthers(ctx, c)
+			relay(found...)
+		}
+		return found
+	})
+	go agentFindings()
+	defer agentFindings()
 	report(checkBoard(cfg)...)
 	report(checkFirmware()...)
-	others, st := askOthers(ctx, c)
-	report(others...)
 	report(checkCard(cfg.DataDir, cfg.LeaseTTL))
-	report(checkNetwork(ctx, cfg, host.WhoHas, st)...)
-	var packetSocket []api.Finding
-	if cfg.Candidate != nil && cfg.Candidate.VIP != nil {
-		packetSocket = append(packetSocket, judgePacketSocket(vip.TryService(ctx), st != nil))
-	}
-	// systemd serves that socket, so the finding would blame the wrong part. Most later checks need systemd too.
-	if systemdHangs(ctx, m) {
+	if systemdHangs(ctx, m) { // most later checks need it
+		report(checkNetwork(ctx, cfg, host.WhoHas, agentStatus())...)
 		report(hungSystemd)
 		return
 	}
-	report(packetSocket...)
 	report(checkWatchdog(ctx, m))
 	report(checkAgentUnit(ctx, m))
 	report(checkUnitFiles(ctx, m))
@@ -139,6 +153,11 @@ func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report fu
 	report(checkFirewalls(ctx, m, found)...)
 	if cfg.Candidate == nil {
 		report(checkWorker(found)...)
+	}
+	st := agentStatus()
+	report(checkNetwork(ctx, cfg, host.WhoHas, st)...)
+	if cfg.Candidate != nil && cfg.Candidate.VIP != nil {
+		report(judgePacketSocket(vip.TryService(ctx), st != nil))
 	}
 	report(checkKubelet(ctx, kubeadm.Dir, st)...)
 	removed := st != nil && st.Removed != nil
@@ -157,9 +176,6 @@ func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report fu
 	for _, u := range cp.Units {
 		report(checkUnit(ctx, m, u))
 	}
-	if !slices.ContainsFunc(others, func(f api.Finding) bool { return f.Check == status.ControlPlaneCheck }) { // the agent has not told it
-		report(checkControlPlane(ctx, m, cfg)...)
-	}
 	if cp.Kind == config.KindK3s {
 		report(checkK3sStart(ctx, m, cfg))
 		report(checkK3sImages(cp.DataDir)...)
@@ -168,5 +184,8 @@ func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report fu
 	report(checkSpace(datastorePath(cp)))
 	if v := cfg.Candidate.VIP; v != nil {
 		report(checkCertificate(ctx, cp.API, v.Address.Addr().String()))
+	}
+	if !slices.ContainsFunc(agentFindings(), func(f api.Finding) bool { return f.Check == status.ControlPlaneCheck }) { // the agent has not told it
+		report(checkControlPlane(ctx, m, cfg)...)
 	}
 }

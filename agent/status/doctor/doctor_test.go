@@ -21,13 +21,14 @@ func TestCheckThatHangs(t *testing.T) {
 				if endsWithContext {
 					release = ctx.Done()
 				}
-				got := slices.Collect(stream(ctx, func(_ context.Context, report func(...api.Finding)) {
+				got := slices.Collect(stream(ctx, func(_ context.Context, report, relay reporter) {
 					report(api.Finding{Check: "card"})
+					relay(api.Finding{Check: "ports"})
 					<-release
 					report(api.Finding{Check: "clock"})
 				}))
-				if len(got) != 2 || got[0].Check != "card" || got[1].Result != api.FindingWrong || !strings.Contains(got[1].What, "after `card`") {
-					t.Errorf("got %+v, want the card's finding and one for the rest", got)
+				if len(got) != 3 || got[0].Check != "card" || got[1].Check != "ports" || got[2].Result != api.FindingWrong || !strings.Contains(got[2].What, "after `card`") {
+					t.Errorf("got %+v, want the card's finding, the agent's, and one for the rest", got)
 				}
 			})
 		})
@@ -35,7 +36,7 @@ func TestCheckThatHangs(t *testing.T) {
 }
 
 func TestChecksThatEnd(t *testing.T) {
-	got := slices.Collect(stream(t.Context(), func(_ context.Context, report func(...api.Finding)) {
+	got := slices.Collect(stream(t.Context(), func(_ context.Context, report, _ reporter) {
 		report()
 		report(api.Finding{Check: "card"}, api.Finding{Check: "clock"})
 	}))
@@ -47,7 +48,7 @@ func TestChecksThatEnd(t *testing.T) {
 func TestFindingComesBeforeTheNextCheckEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seen := make(chan struct{})
-		for f := range stream(t.Context(), func(_ context.Context, report func(...api.Finding)) {
+		for f := range stream(t.Context(), func(_ context.Context, report, _ reporter) {
 			report(api.Finding{Check: "card"})
 			<-seen
 			report(api.Finding{Check: "clock"})

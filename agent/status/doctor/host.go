@@ -317,19 +317,24 @@ func judgeUnitFiles(p map[string]string, err error) api.Finding {
 	return f
 }
 
-// askOthers returns the findings of the agent and of the other members, and the status. Without an
-// agent it returns a finding about that.
-func askOthers(ctx context.Context, c *api.Client) (found []api.Finding, st *api.Status) {
+// askStatus returns the agent's status, or nil. It reports an agent that does not answer.
+func askStatus(ctx context.Context, c *api.Client, report reporter) *api.Status {
 	if c == nil {
-		return nil, nil
+		return nil
 	}
 	s, err := c.Status(ctx)
 	if err != nil {
-		return []api.Finding{{Check: "agent", Result: api.FindingWrong, What: err.Error(), Do: "the checks by the other members were skipped: run `relevo doctor` again when the agent answers"}}, nil
+		report(api.Finding{Check: "agent", Result: api.FindingWrong, What: err.Error(), Do: "the checks by the other members were skipped: run `relevo doctor` again when the agent answers"})
+		return nil
 	}
+	return &s
+}
+
+// askOthers returns what the agent and the other members find about this host.
+func askOthers(ctx context.Context, c *api.Client) []api.Finding {
 	d, err := c.Doctor(ctx)
 	if err != nil {
-		return []api.Finding{{Check: "ports", Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` again in a minute; `journalctl -u relevo` tells what the agent does"}}, &s
+		return []api.Finding{{Check: "ports", Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` again in a minute; `journalctl -u relevo` tells what the agent does"}}
 	}
-	return append(found, d.Findings...), &s
+	return d.Findings
 }

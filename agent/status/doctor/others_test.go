@@ -7,6 +7,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/apitest"
 	"relevo.dev/relevo/agent/api/server"
+	"relevo.dev/relevo/agent/config"
 )
 
 // removed is the agent of a host that was removed.
@@ -16,11 +17,28 @@ func (removed) Status(context.Context) (api.Status, error) {
 	return api.Status{Removed: &api.Removed{}}, nil
 }
 
-// TestAgentIsAsked checks that the findings of the agent are passed on as they are.
+// TestAgentIsAsked checks that the findings of the agent are passed on as they are, and that a local check does not wait
+// for them.
 func TestAgentIsAsked(t *testing.T) {
-	f := api.Finding{Check: "membership", Result: api.FindingWrong, What: "this host was removed", Do: "join again"}
-	socket := apitest.Serve(t, server.Config{Source: removed{}, Doctor: func(context.Context) (api.Doctor, error) { return api.Doctor{Findings: []api.Finding{f}}, nil }})
-	if found, st := askOthers(t.Context(), api.NewClient(socket)); len(found) != 1 || found[0] != f || st.Removed == nil {
-		t.Errorf("the doctor: %+v", found)
+	want := api.Finding{Check: "membership", Result: api.FindingWrong, What: "this host was removed", Do: "join again"}
+	cardChecked := make(chan struct{})
+	socket := apitest.Serve(t, server.Config{Source: removed{}, Doctor: func(ctx context.Context) (api.Doctor, error) {
+		select {
+		case <-cardChecked:
+			return api.Doctor{Findings: []api.Finding{want}}, nil
+		case <-ctx.Done():
+			return api.Doctor{}, ctx.Err()
+		}
+	}})
+	var got []api.Finding
+	for f := range Findings(t.Context(), &config.Config{DataDir: t.TempDir(), Interface: "missing0"}, api.NewClient(socket)) {
+		if f == want {
+			return
+		}
+		if f.Check == "card" {
+			close(cardChecked)
+		}
+		got = append(got, f)
 	}
+	t.Errorf("the agent's finding is not among %+v", got)
 }
