@@ -146,7 +146,7 @@ SLOW_PARTS = ^TestOutages$$/^(OldImage|ByHand|Foreign)$$ ^TestUse$$/^(Replica|Ku
 	^TestUse$$/^Backup$$/^(encrypted|open|a_new_board) ^TestUpkeep$$/^Package$$/^purge_from_the_last \
 	^TestFence$$/^(the_cable_is_pulled._and|the_agent_has_no_file|the_agent_is_stopped) \
 	^TestAutoFailover$$/^(its_host_is_shut_down|relevo_reboots_its_host|the_switch_is_off|relevo_is_removed)$$ ^TestLAN$$/^a_partition$$ \
-	^TestAnsible$$/^(add|change|upgrade|replace) \
+	^TestAnsible$$/^(add|change|upgrade|replace) ^TestHotOnSilence$$/^(only|the_master_returns) \
 	^TestKubeadm$$/^(switchover|the_agent.s_loop|the_cable|the_power|the_master_boots|removal)
 labs: FORMAT = testname
 labs:
