@@ -5,7 +5,9 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/tightheap"
 )
 
 // startLimit ends systemd's wait for an agent that finds no other member. `systemctl restart` would hang until one
@@ -18,6 +20,8 @@ func (m *Manager) watchMembers(ctx context.Context) error {
 	t := time.NewTicker(2 * time.Second)
 	defer t.Stop()
 	var ready, started bool
+	var heap tightheap.Demand
+	defer heap.Set(false)
 	for {
 		select {
 		case <-ctx.Done():
@@ -32,6 +36,7 @@ func (m *Manager) watchMembers(ctx context.Context) error {
 		}
 		m.cluster.RefreshMemberAddrs()
 		members := m.cluster.Pool.Members()
+		heap.Set(len(members) > peer.SmallCluster)
 		m.events.MembersChanged(members)
 		for _, changed := range m.cluster.StatusTimes.Update(members) {
 			m.timeline.Note("gossip: %s is %s", changed.Node, changed.Status)

@@ -19,11 +19,13 @@ import (
 	"relevo.dev/relevo/agent/util/hangup"
 )
 
+// SmallCluster is the number of members up to which the connections between them take little memory.
+const SmallCluster = 16
+
 const (
 	dialTimeout  = 5 * time.Second
 	maxErrorText = 1 << 10
 	maxNodes     = 128 // nodes to remember something of; more than a cluster has
-	smallCluster = 16  // members
 	// maxToNode stays below the other side's maxPerNode, to leave room for raft.
 	maxToNode = 24
 )
@@ -202,7 +204,7 @@ func (p *Port) transport(node string) (*http.Transport, error) {
 // request. After a boot every member has called every other, and in a large cluster those connections take megabytes
 // and most of the traffic, for keepalive.
 func (p *Port) idleTimeout() time.Duration {
-	if r := p.cfg.Identity.rules.Load(); r != nil && len(r.Keys) > smallCluster {
+	if r := p.cfg.Identity.rules.Load(); r != nil && len(r.Keys) > SmallCluster {
 		return 75 * time.Second // outlasts a poll that comes once a minute
 	}
 	return 4 * time.Minute

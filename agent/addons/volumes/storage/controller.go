@@ -14,6 +14,7 @@ import (
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
+	"relevo.dev/relevo/agent/util/tightheap"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -169,6 +170,9 @@ func (c *Controller) startWorkers() error {
 	return err
 }
 
+// manyRecords make the master's heap large.
+const manyRecords = 32
+
 // watchHosts starts the workers, and then polls the hosts and pods for them until the controller stops. It wakes the
 // workers when a host comes or goes. While there are no records it does not poll.
 func (c *Controller) watchHosts() {
@@ -182,11 +186,11 @@ func (c *Controller) watchHosts() {
 	var podsCheckedAt, homesCheckedAt time.Time
 	var paused bool
 	lostSince := map[string]time.Time{}
-	var heap tightHeap
-	defer heap.set(false)
+	var heap tightheap.Demand
+	defer heap.Set(false)
 	for {
 		records := c.knownRecords()
-		heap.set(len(records) >= manyRecords)
+		heap.Set(len(records) >= manyRecords)
 		var tick <-chan time.Time // never fires while nil
 		if len(records) > 0 {
 			c.updateOffNodes(records, lostSince)
