@@ -36,7 +36,8 @@ func (m *Manager) watchMembers(ctx context.Context) error {
 		}
 		m.cluster.RefreshMemberAddrs()
 		members := m.cluster.Pool.Members()
-		heap.Set(len(members) > peer.SmallCluster)
+		// The others have a small heap, and are spared the processor time.
+		heap.Set(len(members) > peer.SmallCluster && m.cluster.IsVoter(m.cluster.Config.Node))
 		m.events.MembersChanged(members)
 		for _, changed := range m.cluster.StatusTimes.Update(members) {
 			m.timeline.Note("gossip: %s is %s", changed.Node, changed.Status)
