@@ -64,3 +64,23 @@ func TestUnitsAllowBothWordSizes(t *testing.T) {
 		}
 	}
 }
+
+// TestPacketHelperHasAgentsWeight checks that a busy agent cannot keep the helper that it waits for from the processor.
+func TestPacketHelperHasAgentsWeight(t *testing.T) {
+	setting := func(file, key string) string {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, rest, _ := strings.Cut(string(text), "\n"+key+"=")
+		value, _, _ := strings.Cut(rest, "\n")
+		return value
+	}
+	const helper = "relevo-packet@.service"
+	if got, want := setting(helper, "CPUWeight"), setting("relevo.service", "CPUWeight"); got != want {
+		t.Errorf("its CPUWeight is %q, and the agent's %q", got, want)
+	}
+	if got := setting(helper, "Slice"); got != "system.slice" {
+		t.Errorf("its Slice is %q, so its weight does not count against the agent's", got)
+	}
+}
