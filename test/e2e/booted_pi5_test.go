@@ -24,7 +24,8 @@ func TestBootedARM64(t *testing.T) {
 	ok(t, err)
 	kine, err := hosts.KineARM64(t.Context(), os.Stderr)
 	ok(t, err)
-	o := options{small: true, ttl: emulatedMasterTTL, grace: 2 * time.Minute}
+	// An emulated kine takes about a minute for the queries of the API server's start.
+	o := options{small: true, ttl: emulatedMasterTTL, grace: 2 * time.Minute, start: 4 * time.Minute}
 	c := newCluster(t, o)
 	n1, client := c.nodes[0], &node{c.lab.Host("n4")}
 

@@ -48,6 +48,7 @@ const longLease = 12 * time.Second
 type options struct {
 	ttl      time.Duration // of the lease; 0 = default
 	grace    time.Duration // api.grace; 0 = default
+	start    time.Duration // api.start_timeout; 0 = default
 	bin      string        // program that replaces the package's; "" = none
 	card     int           // size of each host's card in MB; 0 = unlimited
 	extra    string        // more lines of configuration for all hosts
@@ -314,9 +315,12 @@ func config(name string, candidate bool, o options) string {
 		fmt.Fprintf(&b, "lease_ttl: %v\n", o.ttl)
 	}
 	b.WriteString(o.extra)
-	grace := ""
+	limits := ""
 	if o.grace > 0 {
-		grace = fmt.Sprintf("      grace: %v\n", o.grace)
+		limits += fmt.Sprintf("      grace: %v\n", o.grace)
+	}
+	if o.start > 0 {
+		limits += fmt.Sprintf("      start_timeout: %v\n", o.start)
 	}
 	datastore := "{kind: kine, path: " + hosts.Datastore + "}"
 	if o.etcd {
@@ -344,7 +348,7 @@ func config(name string, candidate bool, o options) string {
       ca_file: /etc/kubernetes/pki/ca.crt
       token_file: /etc/kubernetes/relevo.token
 %[7]s  vip: {address: %[5]s/%[6]d, port: %[4]d}
-`, strings.Join(hosts.Units, ", "), datastore, strings.Join(hosts.Identity, ", "), hosts.APIPort, hosts.VIP, hosts.Prefix, grace)
+`, strings.Join(hosts.Units, ", "), datastore, strings.Join(hosts.Identity, ", "), hosts.APIPort, hosts.VIP, hosts.Prefix, limits)
 	}
 	if candidate && (o.hot || allHot() && !o.rootOnCard()) {
 		b.WriteString("  hot_standby: on\n")
