@@ -146,7 +146,6 @@ func coreExamples() map[string]string {
   relevo kubernetes rbac --conditions --nodes pi1,pi2 | kubectl apply -f -`,
 		"relevo kubernetes token": `
   sudo relevo kubernetes token | install -m 600 /dev/stdin token
-  test -s token && sudo install -m 600 token /etc/relevo/kubernetes.token && rm token
   sudo relevo kubernetes token | ssh pi3 'umask 077; cat >token'
   ssh -t pi3 'test -s token && sudo install -m 600 token /etc/relevo/kubernetes.token && rm token'`,
 
