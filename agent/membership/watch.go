@@ -36,7 +36,7 @@ func (m *Manager) watchMembers(ctx context.Context) error {
 		}
 		m.cluster.RefreshMemberAddrs()
 		members := m.cluster.Pool.Members()
-		// The others have a small heap, and are spared the processor time.
+		// A large cluster makes a voter's heap large. Other members would gain too little for the processor time.
 		heap.Set(len(members) > peer.SmallCluster && m.cluster.IsVoter(m.cluster.Config.Node))
 		m.events.MembersChanged(members)
 		for _, changed := range m.cluster.StatusTimes.Update(members) {
