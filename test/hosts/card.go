@@ -48,10 +48,30 @@ func (h *Host) mountCard(ctx context.Context) error {
 		base = h.emulator.debian
 	}
 	_, err := h.lab.sh(ctx, script, h.dir, h.Name, base, strconv.Itoa(h.lab.opts.CardMB))
-	if err == nil && h.hasCard() && checkControllers() == nil {
+	if err != nil || !h.hasCard() {
+		return err
+	}
+	if checkControllers() == nil {
 		err = h.limitCard(h.speed) // also without a limit, since a lab whose anchor was killed has left its own
 	}
-	return err
+	return errors.Join(err, h.setReadAhead())
+}
+
+// cardReadAheadKB is how much Linux reads from an SD card for a page fault.
+const cardReadAheadKB = "128"
+
+// setReadAhead makes the card's loop device read ahead like an SD card. If this machine's disk calls itself rotational,
+// as virtual ones do, Linux 6.17 and later would read 20 times as much, and a slow card would serve ten faults a second.
+func (h *Host) setReadAhead() error {
+	card, device, err := h.openCard()
+	if err != nil {
+		return err
+	}
+	defer card.Close()
+	if err := os.WriteFile("/sys/dev/block/"+device+"/queue/read_ahead_kb", []byte(cardReadAheadKB), 0); err != nil {
+		return fmt.Errorf("set the read-ahead of the card of %s: %w", h.Name, err)
+	}
+	return nil
 }
 
 // unmountCard returns when the kernel has let go of the card. Other hosts have inherited its mounts, and lose them

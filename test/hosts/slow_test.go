@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -53,6 +54,12 @@ func TestSlowHost(t *testing.T) {
 	}
 	if got, err := slow.ReadFile(seconds(t, 30), "/srv/unsynced"); len(got) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the file that was not synced has %q (%v), want it gone or empty", got, err)
+	}
+	card, device, err := slow.openCard()
+	ok(t, err)
+	card.Close()
+	if got := string(must(os.ReadFile("/sys/dev/block/" + device + "/queue/read_ahead_kb"))(t)); got != "128\n" {
+		t.Errorf("after a boot the card reads %q kB ahead, unlike an SD card", got)
 	}
 	if bootID() == boot {
 		t.Errorf("the boot ID is still %q", boot)
