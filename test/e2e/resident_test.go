@@ -3,8 +3,12 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"testing"
+	"time"
+
+	"relevo.dev/relevo/test/hosts"
 )
 
 // agentMemory is what an agent has in memory, in MB.
@@ -31,12 +35,16 @@ END { print locked * 1024 / 1e6, unlocked * 1024 / 1e6, absent * 1024 / 1e6 }' /
 }
 
 // checkResident checks that the agents of a cluster of candidates cannot be paged out, within their units' sandbox.
+// The kernel may have taken pages out of the lock, which an agent gets back within a minute.
 func (c *cluster) checkResident() {
 	for _, n := range c.nodes {
-		m := n.agentMemory(c.t)
+		var m agentMemory
+		ok(c.t, hosts.Until(within(c.t, 3*time.Minute), "the agent on "+n.Name+" to be locked in memory", func(context.Context) error {
+			if m = n.agentMemory(c.t); m.locked == 0 || m.unlocked > 0 || m.absent > 0 {
+				return fmt.Errorf("it can be paged out; in MB: %+v", m)
+			}
+			return nil
+		}))
 		c.t.Logf("the agent on %s, in MB: %+v", n.Name, m)
-		if m.locked == 0 || m.unlocked > 0 || m.absent > 0 {
-			c.t.Errorf("the agent on %s can be paged out", n.Name)
-		}
 	}
 }

@@ -25,6 +25,7 @@ func findingOf(h *testcluster.Host, check string) api.Finding {
 }
 
 // TestMemoryLock: candidates and voters lock their memory, others do not, and a host that may not goes on.
+// A candidate takes back what the kernel has unmapped.
 func TestMemoryLock(t *testing.T) {
 	testcluster.Run(t, "n1 n2 v3 v4 m5", func(t *testing.T, w *testcluster.World) {
 		w.LengthenLease()
@@ -51,6 +52,16 @@ func TestMemoryLock(t *testing.T) {
 		locks(w.Host("m5"), resident.Unlocked)
 		if f := findingOf(n2, "memory lock"); f.Result != api.FindingWarning || !strings.Contains(f.Do, "CAP_IPC_LOCK") {
 			t.Errorf("doctor on a host that cannot lock says %+v", f)
+		}
+
+		for range 2 {
+			for _, h := range []*testcluster.Host{n1, n2, v3} {
+				h.Memory.Eroded.Store(true)
+			}
+			w.Until(2*time.Minute, "n1 has its whole binary again", func() bool { return !n1.Memory.Eroded.Load() })
+		}
+		if !n2.Memory.Eroded.Load() || !v3.Memory.Eroded.Load() {
+			t.Error("a voter, or a host that may not lock, has locked the whole binary")
 		}
 
 		w.Isolate(v3, true)

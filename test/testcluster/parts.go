@@ -333,6 +333,12 @@ func (*testInspector) CheckMasterFiles(context.Context, func(string) ([]byte, er
 type testMemory struct {
 	Level   atomic.Int32
 	Refuses atomic.Bool
+	Eroded  atomic.Bool // the kernel has taken pages out of the lock
+}
+
+func (m *testMemory) Refill() error {
+	m.Eroded.Store(false)
+	return nil
 }
 
 func (m *testMemory) Lock(l resident.Level) error {

@@ -5,6 +5,7 @@ package resident
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
@@ -24,8 +25,16 @@ const (
 	Whole
 )
 
-// Locker changes the level of this process. It may wait for the disk.
-type Locker interface{ Lock(Level) error }
+// refillInterval is the time between two calls of [Locker.Refill]. The kernel does not tell when one is needed.
+const refillInterval = time.Minute
+
+// Locker locks the memory of this process. Both methods may wait for the disk.
+type Locker interface {
+	// Lock changes the level.
+	Lock(Level) error
+	// Refill brings back the pages of the binary that the kernel has taken out of a lock at the level Whole.
+	Refill() error
+}
 
 // kernel is the Locker that really locks this process's memory.
 type kernel struct{}
@@ -39,6 +48,9 @@ func (kernel) Lock(level Level) error {
 	}
 	return memlock.Binary()
 }
+
+// Refill leaves the other mappings alone, since some have been exempted.
+func (kernel) Refill() error { return memlock.Binary() }
 
 // Keeper locks and unlocks the agent's memory as this host gets or loses its vote.
 type Keeper struct {
@@ -62,21 +74,29 @@ func (k *Keeper) KeepWhole() { wait.Wake(k.wholeRequested) }
 // Run locks as much of the agent as this host's role needs, and follows changes of that role until ctx ends. A host that
 // cannot lock its memory goes on without.
 func (k *Keeper) Run(ctx context.Context) error {
-	switch {
-	case k.locker == nil:
-	case k.cluster.Config.Candidate != nil:
-		k.setLevel(Whole)
-	case k.cluster.Config.Voter:
-		k.followVote(ctx)
-	case wait.On(ctx, k.wholeRequested):
-		k.setLevel(Whole)
+	if k.locker == nil || !k.awaitWhole(ctx) || !k.setLevel(Whole) {
+		return nil
+	}
+	for wait.For(ctx, refillInterval) {
+		_ = k.locker.Refill() // it fails with the disk, which is reported elsewhere
 	}
 	return nil
 }
 
-// followVote keeps the level at Touched while this host is a voter, and at Unlocked otherwise. After KeepWhole it locks
-// the whole agent and returns.
-func (k *Keeper) followVote(ctx context.Context) {
+// awaitWhole returns true when this host needs the level Whole, or false when ctx ends.
+func (k *Keeper) awaitWhole(ctx context.Context) bool {
+	switch {
+	case k.cluster.Config.Candidate != nil:
+		return true
+	case k.cluster.Config.Voter:
+		return k.followVote(ctx)
+	}
+	return wait.On(ctx, k.wholeRequested)
+}
+
+// followVote keeps the level at Touched while this host is a voter, and at Unlocked otherwise. It returns true after
+// KeepWhole, or false when ctx ends.
+func (k *Keeper) followVote(ctx context.Context) bool {
 	members := k.cluster.Pool.Watch() // a change of the vote changes this host's gossip tags, which signals here
 	defer k.cluster.Pool.Unwatch(members)
 	level := Unlocked
@@ -91,23 +111,23 @@ func (k *Keeper) followVote(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-			return
+			return false
 		case <-k.wholeRequested:
-			k.setLevel(Whole)
-			return
+			return true
 		case <-members:
 		}
 	}
 }
 
-// setLevel locks or unlocks the agent's memory, and stores the outcome for [Keeper.Findings].
-func (k *Keeper) setLevel(level Level) {
+// setLevel locks or unlocks the agent's memory, stores the outcome for [Keeper.Findings], and reports whether it worked.
+func (k *Keeper) setLevel(level Level) bool {
 	finding := &api.Finding{
 		Check:  "memory lock",
 		Result: api.FindingOK,
 		What:   "the agent is locked in memory, so a shortage of memory does not delay the lease",
 	}
-	switch err := k.locker.Lock(level); {
+	err := k.locker.Lock(level)
+	switch {
 	case level == Unlocked:
 		finding = nil
 	case err != nil:
@@ -118,6 +138,7 @@ func (k *Keeper) setLevel(level Level) {
 			"then `sudo systemctl restart relevo`"
 	}
 	k.finding.Store(finding)
+	return err == nil
 }
 
 // Findings reports whether the memory is locked, on a host where it should be.

@@ -33,6 +33,9 @@ func Touched() error {
 }
 
 // Binary reads and locks the whole binary, so that code which has not run yet needs no disk either.
+//
+// That does not last. When Linux compacts memory, it may split a large folio of a file, which unmaps its pages although
+// they are locked. They can then be evicted until they are used, or until the next call.
 func Binary() error {
 	maps, err := os.ReadFile("/proc/self/maps")
 	if err != nil {
