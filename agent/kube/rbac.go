@@ -113,7 +113,7 @@ func (c *Client) ReadToken(ctx context.Context, namespace string) (string, error
 		} `json:"data"`
 	}
 	if err := c.Read(ctx, CoreV1+"/namespaces/"+url.PathEscape(namespace)+"/secrets/"+account, &secret); err != nil {
-		return "", fmt.Errorf("read the Secret %s/%s: %w; make it with `relevo kubernetes rbac | kubectl apply -f -`", namespace, account, err)
+		return "", fmt.Errorf("read the Secret %s/%s: %w", namespace, account, err)
 	}
 	if len(secret.Data.Token) == 0 {
 		return "", fmt.Errorf("the Secret %s/%s has no token yet: the controller manager fills it in a moment after it is made; --duration asks for a token that expires instead", namespace, account)
@@ -133,7 +133,7 @@ func (c *Client) MakeToken(ctx context.Context, namespace string, lasts time.Dur
 	path := CoreV1 + "/namespaces/" + url.PathEscape(namespace) + "/serviceaccounts/" + account + "/token"
 	req := Request{Method: http.MethodPost, Path: path, Body: json.RawMessage(body), Timeout: Timeout}
 	if err := c.Do(ctx, req, &answer); err != nil {
-		return "", fmt.Errorf("ask for a token of the ServiceAccount %s/%s: %w; make it with `relevo kubernetes rbac | kubectl apply -f -`", namespace, account, err)
+		return "", fmt.Errorf("ask for a token of the ServiceAccount %s/%s: %w", namespace, account, err)
 	}
 	if answer.Status.Token == "" {
 		return "", fmt.Errorf("ask for a token of the ServiceAccount %s/%s: the API answered without one", namespace, account)

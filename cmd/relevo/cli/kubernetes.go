@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/url"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -121,14 +122,26 @@ func fetchServiceAccountToken(ctx context.Context, api config.API, namespace str
 		ClientCertFile: api.ClientCertFile,
 		ClientKeyFile:  api.ClientKeyFile,
 	})
-	if err != nil {
-		return "", err
+	const onMaster = "run this as root on the master, which `relevo status` names"
+	if err != nil { // a standby may not have the credentials yet
+		return "", fmt.Errorf("%w; %s", err, onMaster)
 	}
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+	var token string
 	if lifetime == 0 {
-		return client.ReadToken(ctx, namespace)
+		token, err = client.ReadToken(ctx, namespace)
+	} else {
+		token, err = client.MakeToken(ctx, namespace, lifetime)
 	}
-	return client.MakeToken(ctx, namespace, lifetime)
+	switch {
+	case kube.IsNotFound(err):
+		return "", fmt.Errorf("%w; make it with `relevo kubernetes rbac -n %s | kubectl apply -f -`", err, namespace)
+	case kube.IsForbidden(err), kube.IsUnauthorized(err):
+		return "", fmt.Errorf("%w; an administrator can type `kubectl create token relevo -n %s`", err, namespace)
+	case errors.As(err, new(*url.Error)):
+		return "", fmt.Errorf("%w; %s", err, onMaster)
+	}
+	return token, err
 }

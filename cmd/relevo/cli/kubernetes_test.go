@@ -1,11 +1,17 @@
 package cli
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"relevo.dev/relevo/agent/config"
+	"relevo.dev/relevo/test/ports"
 )
 
 // TestKubernetesManifests checks that the manifests in docs/kubernetes are what the command
@@ -75,6 +81,36 @@ func TestKubernetesArguments(t *testing.T) {
 	} {
 		if code, _, errs := relevo(t, nil, append([]string{"kubernetes"}, c.args...)...); code != ExitError || !strings.Contains(errs, c.want) {
 			t.Errorf("%v: exit %d, %s", c.args, code, errs)
+		}
+	}
+}
+
+// TestTokenAdvice: only a missing account is mended by creating it.
+func TestTokenAdvice(t *testing.T) {
+	answering := func(code int) string {
+		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }))
+		t.Cleanup(s.Close)
+		return s.URL
+	}
+	nobody := "http://" + ports.Loopback(t)
+	const create, onMaster, kubectl = "relevo kubernetes rbac", "on the master", "kubectl create token relevo -n shop"
+	for name, c := range map[string]struct {
+		api  config.API
+		want string
+	}{
+		"no account":            {config.API{URL: answering(http.StatusNotFound)}, create},
+		"no permission":         {config.API{URL: answering(http.StatusForbidden)}, kubectl},
+		"a former master":       {config.API{URL: nobody}, onMaster},
+		"it never was a master": {config.API{URL: nobody, TokenFile: t.TempDir() + "/token"}, onMaster},
+	} {
+		for _, lifetime := range []time.Duration{0, time.Hour} {
+			_, err := fetchServiceAccountToken(t.Context(), c.api, "shop", lifetime)
+			for _, advice := range []string{create, onMaster, kubectl} {
+				if err == nil || strings.Contains(err.Error(), advice) != (advice == c.want) {
+					t.Errorf("%s, --duration %v: got %v, want only the advice %q", name, lifetime, err, c.want)
+					break
+				}
+			}
 		}
 	}
 }
