@@ -117,7 +117,8 @@ one machine with %d cores, Linux %s. They are containers with real systemd, avah
 kube-apiserver. Compare the figures only with each other: Raspberry Pis are slower, but do not share cores.
 Each figure describes the code of its date. Those that a later change has outdated are removed, and [listed with their commands](#without-a-current-figure).
 What remains from 2026-12-30 or earlier predates the present lease, but times no failover of relevo. A load average of about 1 means that nothing else ran.
-The processor was a Xeon at 2 GHz or a faster AMD EPYC, so compare times only within a section.
+The processor was a Xeon at 2 GHz or one of several AMD EPYCs, so compare times only within a section.
+Before 2027-01-08, throttled cards could read 20 times as far ahead as an SD card. That changes the times of cold starts and of memory leaks.
 Sections without a load average are copied from the commands that they name.
 `
 
