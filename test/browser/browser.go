@@ -42,6 +42,7 @@ type Browser struct {
 	answers chan message
 	id      int
 	session string
+	ended   bool // before the test did
 
 	mu       sync.Mutex
 	requests []string
@@ -86,15 +87,25 @@ func Start(t *testing.T, o Options) *Browser {
 	b.to = to
 	cmd.ExtraFiles = []*os.File{in, out}
 	cmd.Env = append(os.Environ(), "HOME="+home, "TMPDIR="+home) // A killed browser leaves its temporary files.
+	// Chromium 148 adds this variable while its other threads read the environment. At some sizes of the environment
+	// glibc moves it for that, and the browser crashes.
+	cmd.Env = append(cmd.Env, "FC_FONTATIONS=1")
+	stderr, err := os.Create(filepath.Join(home, "stderr"))
+	b.must(err)
+	cmd.Stderr = stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if o.In == nil {
 		o.In = func(f func() error) error { return f() }
 	}
-	b.must(errors.Join(o.In(cmd.Start), in.Close(), out.Close()))
+	b.must(errors.Join(o.In(cmd.Start), in.Close(), out.Close(), stderr.Close()))
 	go b.read(from)
 	t.Cleanup(func() {
 		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 		cmd.Wait()
+		if b.ended {
+			text, _ := os.ReadFile(stderr.Name()) // The exit status tells enough without it.
+			t.Logf("the browser has ended with %v, after writing:\n%s", cmd.ProcessState, text[max(0, len(text)-2000):])
+		}
 		to.Close()
 		from.Close()
 		for range b.answers {
@@ -177,10 +188,12 @@ func (b *Browser) call(method string, in params, out any) error {
 	}{b.id, method, in, b.session})
 	b.must(err)
 	_, err = b.to.Write(append(text, 0))
+	b.ended = err != nil
 	b.must(err)
 	select {
 	case m := <-b.answers:
-		if m.ID != b.id || m.Error != nil {
+		b.ended = m.ID != b.id
+		if b.ended || m.Error != nil {
 			return errors.New(method + ": " + cmp.Or(string(m.Error), "the browser has ended"))
 		}
 		if out != nil {
