@@ -97,8 +97,8 @@ func TestGuest(t *testing.T) {
 		if e, err := g.Ask().Explain(ctx, 0); err != nil || e.Arbiter == "" || len(e.Failed) > 0 || len(e.Timeline) == 0 {
 			t.Errorf("explain on a guest: %+v, %v", e, err)
 		}
-		if d, err := g.Ask().Doctor(ctx); err != nil || !slices.ContainsFunc(d.Findings, func(f api.Finding) bool { return f.Check == "ports" && f.Result == api.FindingOK }) {
-			t.Errorf("doctor on a guest: %+v, %v", d, err)
+		if found := g.Doctor(); !slices.ContainsFunc(found, func(f api.Finding) bool { return f.Check == "ports" && f.Result == api.FindingOK }) {
+			t.Errorf("doctor on a guest: %+v", found)
 		}
 		if v, err := g.Ask().Audit(ctx); err != nil || len(v.Failed) > 0 {
 			t.Errorf("audit on a guest: %v, %v", v.Failed, err)

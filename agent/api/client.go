@@ -25,6 +25,9 @@ const (
 	OrderTimeout = 5 * time.Minute // for one order: a master that leaves stops its control plane first
 )
 
+// answerTimeout is how long a client waits for the answer to a question.
+const answerTimeout = 2 * AskTimeout
+
 // maxAnswer limits the size of an answer: 50 hosts with 100 services each need less than 2 MiB.
 const maxAnswer = 8 << 20
 
@@ -146,7 +149,7 @@ func ask[T any](ctx context.Context, c *Client, method, what string, body io.Rea
 
 // askInto is not generic, so that the binary has its code once and not for each type of response.
 func (c *Client) askInto(ctx context.Context, method, what string, body io.Reader, into any) error {
-	limit := 2 * AskTimeout
+	limit := answerTimeout
 	if method == http.MethodPost {
 		limit = OrderTimeout
 	}
@@ -158,6 +161,11 @@ func (c *Client) askInto(ctx context.Context, method, what string, body io.Reade
 	}
 	defer resp.Body.Close()
 	what, _, _ = strings.Cut(what, "?")
+	return c.decode(resp, method, what, into)
+}
+
+// decode reads a whole response into a value, or returns the failure that it reports.
+func (c *Client) decode(resp *http.Response, method, what string, into any) error {
 	b, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return c.explain(what, err)

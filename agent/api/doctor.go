@@ -1,6 +1,11 @@
 package api
 
-import "context"
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+)
 
 // Finding is the result of one check: of this host, or before a planned change.
 type Finding struct {
@@ -31,5 +36,26 @@ type Doctor struct {
 	Findings []Finding `json:"findings"`
 }
 
-// Doctor asks the agent to let the other members check its host.
-func (c *Client) Doctor(ctx context.Context) (Doctor, error) { return get[Doctor](ctx, c, "doctor") }
+// Doctor asks the agent to check its host, with the other members. It reports findings as they arrive.
+func (c *Client) Doctor(ctx context.Context, report func(...Finding)) error {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	resp, err := c.Send(ctx, http.MethodGet, "doctor?stream", nil)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return c.decode(resp, http.MethodGet, "doctor", nil)
+	}
+	for parts := json.NewDecoder(resp.Body); ; {
+		var part Doctor
+		switch err := parts.Decode(&part); {
+		case err == io.EOF:
+			return nil
+		case err != nil:
+			return c.explain("doctor", err)
+		}
+		report(part.Findings...)
+	}
+}

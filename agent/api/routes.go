@@ -37,7 +37,7 @@ var Routes = []Route{
 	{http.MethodGet, "/v1/audit", WithRole, "the audit log of all members"},
 	{http.MethodGet, PathBackups, WithRole, "the backups and schedules of all members"},
 	{http.MethodGet, PathSettings, WithRole, "the configuration that the agent runs with"},
-	{http.MethodGet, "/v1/doctor", WithRole, "has the other members check this host"},
+	{http.MethodGet, "/v1/doctor", WithRole, "has the other members check this host; with `?stream`, several such answers follow each other, one on a line, as findings become known"},
 	{http.MethodGet, PathDomains, WithRole, "peered clusters"},
 	{http.MethodGet, "/v1/explain", WithRole, "why the master was chosen, and what a failover would do; `?term=N` for an earlier term"},
 	{http.MethodGet, "/v1/health", WithRole, "measurements and conditions of all hosts"},

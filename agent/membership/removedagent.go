@@ -58,8 +58,8 @@ func (a *RemovedAgent) Run(ctx context.Context) error {
 }
 
 // Doctor reports the removal as the only finding.
-func (a *RemovedAgent) Doctor(context.Context) (api.Doctor, error) {
-	return api.Doctor{Findings: []api.Finding{{Check: "membership", Result: api.FindingWrong, What: a.Text(a.id.Cluster()), Do: a.advice()}}}, nil
+func (a *RemovedAgent) Doctor(_ context.Context, report func(...api.Finding)) {
+	report(api.Finding{Check: "membership", Result: api.FindingWrong, What: a.Text(a.id.Cluster()), Do: a.advice()})
 }
 
 // pulse keeps systemd's watchdog quiet.

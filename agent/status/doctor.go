@@ -11,36 +11,36 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// Doctor inspects this host, lets every other member try to reach it, and returns what they found.
-func (r *Reporter) Doctor(ctx context.Context) (api.Doctor, error) {
-	var in observations
-	measured := false
-	inspected := false
+// Doctor inspects this host, and lets every other member try to reach it. It reports first what this agent knows
+// already, and last what waits longest for a host that is down.
+func (r *Reporter) Doctor(ctx context.Context, report func(...api.Finding)) {
+	answers := make(chan []reached, 1)
+	go func() { answers <- r.askReach(ctx) }()
+	report(r.agentFindings()...)
+	inspected, measured := r.inspectAndMeasure(ctx)
+	if !measured {
+		report(notMeasured(r.parts.Monitor.Latest().At))
+	}
+	in := r.observe(ctx, awaitMute)
+	facts, master, _ := r.parts.Readiness.Programs()
+	findings := in.diagnose(merge(in), facts)
+	doubtControlPlane(findings, inspected, master != "" || r.cluster.Phase() != lease.Standby)
+	report(findings...)
+	report(r.networkFindings(ctx, in.knocks, <-answers)...)
+}
+
+// inspectAndMeasure renews what this agent knows of its host, and reports which of the two ended in time.
+func (r *Reporter) inspectAndMeasure(ctx context.Context) (inspected, measured bool) {
+	ctx, cancel := context.WithTimeout(ctx, reachWait-cluster.SummaryLimit)
+	defer cancel()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		limited, cancel := context.WithTimeout(ctx, reachWait-cluster.SummaryLimit)
-		defer cancel()
-		var inspection sync.WaitGroup
-		inspection.Go(func() {
-			r.parts.Readiness.InspectNow(limited)
-			inspected = limited.Err() == nil
-		})
-		measured = r.parts.Monitor.MeasureNow(limited)
-		inspection.Wait()
-		in = r.observe(ctx, awaitMute)
+		r.parts.Readiness.InspectNow(ctx)
+		inspected = ctx.Err() == nil
 	})
-	answers := r.askReach(ctx)
+	measured = r.parts.Monitor.MeasureNow(ctx)
 	wg.Wait()
-	var d api.Doctor
-	facts, master, _ := r.parts.Readiness.Programs()
-	d.Findings = in.diagnose(merge(in), facts)
-	doubtControlPlane(d.Findings, inspected, master != "" || r.cluster.Phase() != lease.Standby)
-	if !measured {
-		d.Findings = append(d.Findings, notMeasured(r.parts.Monitor.Latest().At))
-	}
-	d.Findings = append(d.Findings, r.agentFindings()...)
-	d.Findings = append(d.Findings, r.networkFindings(ctx, in.knocks, answers)...)
-	return d, nil
+	return inspected, measured
 }
 
 // doubtControlPlane takes the ok from the check of the control plane, unless all of it has run.
@@ -89,15 +89,16 @@ func (r *Reporter) agentFindings() (out []api.Finding) {
 	for _, f := range r.parts.Features.Findings {
 		out = append(out, f.Findings()...)
 	}
+	if r.usesMDNS() {
+		out = append(out, unlessBlind(r.parts.Services.NeighbourFinding(), r.cluster.Announcements.Backend()))
+	}
 	return out
 }
 
+func (r *Reporter) usesMDNS() bool { return r.cluster.Config.MDNS.Backend != "off" }
+
 // networkFindings tells how the other members reach this host, and how they differ from it.
 func (r *Reporter) networkFindings(ctx context.Context, k knocks, answers []reached) (out []api.Finding) {
-	mdns := r.cluster.Config.MDNS.Backend != "off"
-	if mdns {
-		out = append(out, unlessBlind(r.parts.Services.NeighbourFinding(), r.cluster.Announcements.Backend()))
-	}
 	if f, ok := k.finding(); ok && (len(answers) == 0 || len(k.membersThatAre(filtered)) > 0) {
 		out = append(out, f)
 		if len(answers) == 0 {
@@ -115,7 +116,7 @@ func (r *Reporter) networkFindings(ctx context.Context, k knocks, answers []reac
 	}
 	_, open := r.portsAdvice(ctx)
 	out = append(out, r.compareWithMembers(answers, open, k)...)
-	if mdns {
+	if r.usesMDNS() {
 		out = append(out, checkMDNS(answers))
 	}
 	return out

@@ -183,9 +183,8 @@ func TestDamageCheckHangs(t *testing.T) {
 		defer close(n1.DamageCheck)
 		w.Start()
 		w.Ready("n1", 1)
-		d, err := n1.Ask().Doctor(t.Context())
-		if !slices.ContainsFunc(d.Findings, func(f api.Finding) bool { return strings.Contains(f.What, "did not finish") }) {
-			t.Errorf("doctor does not tell of the check: %+v (%v)", d.Findings, err)
+		if found := n1.Doctor(); !slices.ContainsFunc(found, func(f api.Finding) bool { return strings.Contains(f.What, "did not finish") }) {
+			t.Errorf("doctor does not tell of the check: %+v", found)
 		}
 	})
 }

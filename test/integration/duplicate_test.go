@@ -74,16 +74,15 @@ func TestSameMachineID(t *testing.T) {
 		told := func() (named string, found string) {
 			t.Helper()
 			st, err := w.Host("n2").Ask().Status(t.Context())
-			d, err2 := w.Host("n2").Ask().Doctor(t.Context())
-			if err != nil || err2 != nil {
-				t.Fatal(err, err2)
+			if err != nil {
+				t.Fatal(err)
 			}
 			for _, p := range st.Problems {
 				if strings.Contains(p.What, "have one machine-id") {
 					named += p.Values.Node
 				}
 			}
-			for _, f := range d.Findings {
+			for _, f := range w.Host("n2").Doctor() {
 				if f.Check == "machine-id" {
 					found = f.Result + " " + f.What
 				}

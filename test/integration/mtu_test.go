@@ -15,12 +15,12 @@ func TestLargePacketsLost(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		n1, n2 := w.Host("n1"), w.Host("n2")
 		mtuOn := func(h *testcluster.Host) api.Finding {
-			d, err := h.Ask().Doctor(t.Context())
-			i := slices.IndexFunc(d.Findings, func(f api.Finding) bool { return f.Check == "MTU" })
-			if err != nil || i < 0 {
-				t.Fatalf("the doctor on %s: %+v, %v", h.Name, d, err)
+			found := h.Doctor()
+			i := slices.IndexFunc(found, func(f api.Finding) bool { return f.Check == "MTU" })
+			if i < 0 {
+				t.Fatalf("the doctor on %s: %+v", h.Name, found)
 			}
-			return d.Findings[i]
+			return found[i]
 		}
 		w.Net.DropLargePackets(n2.IP, true)
 		if p, _ := n1.ProblemWith(api.CodeBoardSilent); p.Case != api.CaseAccepting || !strings.Contains(p.Do, "large packets") || strings.Contains(p.Do, "power") {
@@ -56,11 +56,7 @@ func TestDoctorBlamesTheRightFirewall(t *testing.T) {
 		restartAnnounced(n2) // which ends its old connections
 		var ports api.Finding
 		w.Until(5*time.Minute, "n2 does not answer the doctor", func() bool {
-			d, _ := n1.Ask().Doctor(t.Context())
-			i := slices.IndexFunc(d.Findings, func(f api.Finding) bool { return f.Check == "ports" })
-			if i >= 0 {
-				ports = d.Findings[i]
-			}
+			ports = findingOf(n1, "ports")
 			return strings.Contains(ports.What, "n2 does not answer")
 		})
 		if ports.Do != "see `firewall`" {

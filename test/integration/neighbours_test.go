@@ -105,11 +105,10 @@ func TestTwoInits(t *testing.T) {
 			if x.h.Config.Candidate == nil && (!strings.Contains(warning, "has the same name, but is another cluster") || !strings.Contains(warning, "Two clusters")) {
 				t.Errorf("%s: %s", x.h.Name, warning)
 			}
-			d, err := x.h.Ask().Doctor(t.Context())
-			if err != nil || !slices.ContainsFunc(d.Findings, func(f api.Finding) bool {
+			if found := x.h.Doctor(); !slices.ContainsFunc(found, func(f api.Finding) bool {
 				return f.Check == "other clusters" && f.Result != api.FindingOK && strings.Contains(f.What, x.other.Identity().ClusterID()[:8])
 			}) {
-				t.Errorf("%s: %+v, %v", x.h.Name, d, err)
+				t.Errorf("%s: %+v", x.h.Name, found)
 			}
 		}
 		time.Sleep(10 * time.Minute)

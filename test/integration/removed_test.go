@@ -25,9 +25,10 @@ func removalTold(h *testcluster.Host) string {
 	if err != nil || s.Removed == nil || len(s.Problems) != 1 || s.Problems[0].Severity != api.Critical {
 		h.World.T.Fatalf("%+v, %v", s, err)
 	}
-	d, err := o.Doctor(h.World.T.Context())
-	if err != nil || len(d.Findings) != 1 || d.Findings[0].Result != api.FindingWrong || d.Findings[0].What != s.Problems[0].What || d.Findings[0].Do == "" {
-		h.World.T.Errorf("the doctor: %+v, %v", d, err)
+	var found []api.Finding
+	o.Doctor(h.World.T.Context(), func(more ...api.Finding) { found = append(found, more...) })
+	if len(found) != 1 || found[0].Result != api.FindingWrong || found[0].What != s.Problems[0].What || found[0].Do == "" {
+		h.World.T.Errorf("the doctor: %+v", found)
 	}
 	for what, ask := range map[string]func() error{
 		"history": func() error { _, err := o.History(h.World.T.Context()); return err },

@@ -13,13 +13,9 @@ import (
 
 // findingOf returns the result of one check of `relevo doctor`, or the zero value.
 func findingOf(h *testcluster.Host, check string) api.Finding {
-	h.World.T.Helper()
-	d, err := h.Agent.Status.Doctor(h.World.T.Context())
-	if err != nil {
-		h.World.T.Fatal(err)
-	}
-	if i := slices.IndexFunc(d.Findings, func(f api.Finding) bool { return f.Check == check }); i >= 0 {
-		return d.Findings[i]
+	found := h.Doctor()
+	if i := slices.IndexFunc(found, func(f api.Finding) bool { return f.Check == check }); i >= 0 {
+		return found[i]
 	}
 	return api.Finding{}
 }

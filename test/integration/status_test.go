@@ -81,9 +81,8 @@ func TestWithoutRaft(t *testing.T) {
 			}
 		}
 		told(1, "n1")
-		d, err := m4.Ask().Doctor(t.Context())
-		if err != nil || !slices.ContainsFunc(d.Findings, func(f api.Finding) bool { return f.Check == "ports" && f.Result == api.FindingOK }) {
-			t.Errorf("the doctor: %+v, %v", d, err)
+		if f := findingOf(m4, "ports"); f.Result != api.FindingOK {
+			t.Errorf("the doctor: %+v", f)
 		}
 		if d, err := m4.Order(api.Order{Verb: api.VerbSwitchover, DryRun: true}); err != nil || d.Plan == nil || d.Plan.From != "n1" || d.Plan.To != "n2" {
 			t.Errorf("a switchover from here: %+v, %v", d, err)
@@ -122,12 +121,8 @@ func TestDoctor(t *testing.T) {
 		n1 := w.Host("n1")
 		look := func() map[string]api.Finding {
 			t.Helper()
-			d, err := n1.Ask().Doctor(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
 			out := map[string]api.Finding{}
-			for _, f := range d.Findings {
+			for _, f := range n1.Doctor() {
 				out[f.Check] = f
 			}
 			return out
@@ -161,6 +156,24 @@ func TestDoctor(t *testing.T) {
 			t.Errorf("a lost member is asked: %+v", f)
 		}
 		notCompared()
+	})
+}
+
+// TestDoctorReportsInParts: a host that is cut off holds back only the findings that need its answer.
+func TestDoctorReportsInParts(t *testing.T) {
+	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		w.Ready("n1", 1)
+		w.Isolate(w.Host("v3"), true)
+		begin := time.Now()
+		known := map[string]time.Duration{}
+		w.Host("n1").Ask().Doctor(t.Context(), func(more ...api.Finding) {
+			for _, f := range more {
+				known[f.Check] = time.Since(begin)
+			}
+		})
+		if waited, ok := known["pod failover"]; !ok || waited > 0 || known["quorum"] == 0 || known["quorum"] >= known["ports"] {
+			t.Errorf("the findings came after %v", known)
+		}
 	})
 }
 

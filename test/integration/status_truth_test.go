@@ -69,12 +69,12 @@ func TestStandbyBehind(t *testing.T) {
 			return -1
 		}
 		takeover := func() api.Finding {
-			d, err := n2.Ask().Doctor(t.Context())
-			i := slices.IndexFunc(d.Findings, func(f api.Finding) bool { return f.Check == "takeover" })
-			if err != nil || i < 0 {
-				t.Fatalf("%+v, %v", d, err)
+			found := n2.Doctor()
+			i := slices.IndexFunc(found, func(f api.Finding) bool { return f.Check == "takeover" })
+			if i < 0 {
+				t.Fatalf("%+v", found)
 			}
-			return d.Findings[i]
+			return found[i]
 		}
 		if f := takeover(); f.Result != api.FindingOK || ready() != 1 {
 			t.Errorf("all is well: %+v, %v", f, ready())
@@ -116,12 +116,8 @@ func TestDoctorAfterRepair(t *testing.T) {
 			return err == nil && blocked(s)
 		})
 		look := func() string {
-			d, err := n2.Ask().Doctor(t.Context())
-			if err != nil {
-				t.Fatal(err)
-			}
 			var out strings.Builder
-			for _, f := range d.Findings {
+			for _, f := range n2.Doctor() {
 				if f.Result != api.FindingOK {
 					out.WriteString(f.Check + ": " + f.What + "\n")
 				}
@@ -153,9 +149,8 @@ func TestDoctorMeasures(t *testing.T) {
 		if !told() {
 			t.Error("nobody has looked again")
 		}
-		d, err := v3.Ask().Doctor(t.Context())
-		if err != nil || slices.ContainsFunc(d.Findings, func(f api.Finding) bool { return f.Check == "measurements" }) || told() {
-			t.Errorf("%v: the doctor has not measured: %+v", err, d.Findings)
+		if found := v3.Doctor(); slices.ContainsFunc(found, func(f api.Finding) bool { return f.Check == "measurements" }) || told() {
+			t.Errorf("the doctor has not measured: %+v", found)
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent"
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/cluster/peer"
@@ -21,6 +22,12 @@ import (
 func (h *Host) Ask() agent.Answers {
 	h.World.asked.Add(1)
 	return h.Agent.Answers()
+}
+
+// Doctor returns all that the agent of h finds for `relevo doctor`.
+func (h *Host) Doctor() (all []api.Finding) {
+	h.Ask().Doctor(h.World.T.Context(), func(more ...api.Finding) { all = append(all, more...) })
+	return all
 }
 
 // State returns what was agreed on, as far as h knows.

@@ -47,7 +47,7 @@ func (s *Server) routes() http.Handler {
 	s.handleOrders(mux)
 	s.handleAccess(mux)
 	if s.cfg.Doctor != nil {
-		handleGet(mux, "/v1/doctor", s.cfg.Doctor, func(v *api.Doctor) { emptyIfNil(&v.Findings) })
+		handle(mux, http.MethodGet, "/v1/doctor", s.doctor)
 	}
 	s.handleLogin(mux)
 	if s.cfg.Days != nil {
@@ -65,6 +65,22 @@ func (s *Server) routes() http.Handler {
 			w.Header().Set("Date", s.cfg.Now().UTC().Format(http.TimeFormat))
 		}
 		mux.ServeHTTP(w, r)
+	})
+}
+
+// doctor answers with all findings, or with each part as soon as it is known: a host that is down costs seconds.
+func (s *Server) doctor(w http.ResponseWriter, r *http.Request) {
+	if !r.URL.Query().Has("stream") {
+		all := api.Doctor{Findings: []api.Finding{}}
+		s.cfg.Doctor(r.Context(), func(more ...api.Finding) { all.Findings = append(all.Findings, more...) })
+		writeJSON(w, all)
+		return
+	}
+	s.cfg.Doctor(r.Context(), func(more ...api.Finding) {
+		if len(more) > 0 {
+			writeJSON(w, api.Doctor{Findings: more})
+			_ = http.NewResponseController(w).Flush() // It fails if the client has gone, which ends the context.
+		}
 	})
 }
 

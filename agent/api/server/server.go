@@ -39,8 +39,8 @@ type Config struct {
 	Event func(api.Event)
 	// Audit answers /v1/audit; nil = there is no such request.
 	Audit func(context.Context) (api.Audit, error)
-	// Doctor lets the other members check this host; nil = there is no such request.
-	Doctor func(context.Context) (api.Doctor, error)
+	// Doctor checks this host with the other members, and reports findings in turn; nil = there is no such request.
+	Doctor func(ctx context.Context, report func(...api.Finding))
 	// Days answers /v1/health/day; nil = there is no such request.
 	Days func(context.Context) (api.Days, error)
 	// Now returns the time of day in the cluster, which answers have in their Date header; nil = this host's.

@@ -124,13 +124,8 @@ func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report, r
 	m := systemd.NewManager()
 	defer m.Close()
 	agentStatus := sync.OnceValue(func() *api.Status { return askStatus(ctx, c, relay) })
-	agentFindings := sync.OnceValue(func() (found []api.Finding) {
-		if agentStatus() != nil {
-			found = askOthers(ctx, c)
-			relay(found...)
-		}
-		return found
-	})
+	agentFindings := sync.OnceValue(func() []api.Finding { return askOthers(ctx, c, agentStatus, relay) })
+	go agentStatus()
 	go agentFindings()
 	defer agentFindings()
 	report(checkBoard(cfg)...)

@@ -330,11 +330,18 @@ func askStatus(ctx context.Context, c *api.Client, report reporter) *api.Status 
 	return &s
 }
 
-// askOthers returns what the agent and the other members find about this host.
-func askOthers(ctx context.Context, c *api.Client) []api.Finding {
-	d, err := c.Doctor(ctx)
-	if err != nil {
-		return []api.Finding{{Check: "ports", Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` again in a minute; `journalctl -u relevo` tells what the agent does"}}
+// askOthers reports what the agent and the other members find about this host, and returns all of that. status is that
+// of [askStatus], which reports an agent that does not answer at all.
+func askOthers(ctx context.Context, c *api.Client, status func() *api.Status, report reporter) (found []api.Finding) {
+	if c == nil {
+		return nil
 	}
-	return d.Findings
+	err := c.Doctor(ctx, func(more ...api.Finding) {
+		found = append(found, more...)
+		report(more...)
+	})
+	if err != nil && status() != nil {
+		report(api.Finding{Check: "ports", Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` again in a minute; `journalctl -u relevo` tells what the agent does"})
+	}
+	return found
 }

@@ -205,7 +205,7 @@ func serve(t *testing.T, src api.Source) string {
 	t.Helper()
 	cfg := server.Config{Source: src}
 	if f, ok := src.(*fake); ok && f.doctor.Findings != nil {
-		cfg.Doctor = func(context.Context) (api.Doctor, error) { return f.doctor, nil }
+		cfg.Doctor = func(_ context.Context, report func(...api.Finding)) { report(f.doctor.Findings...) }
 	}
 	return apitest.Serve(t, cfg)
 }
