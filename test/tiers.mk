@@ -76,8 +76,9 @@ test: ## unit tests, simulator, whole agents, controls, golden files, docs, fuzz
 verdict:
 	@$(call verdict,$(RECORDS))
 
+# The linters need every package and its tests compiled. With these flags `make test` has done that, or finds it done.
 vet:
-	go vet -tags $(ALL_TAGS) ./...
+	$(with_controls) go vet -tags $(ALL_TAGS) ./...
 
 # test/style checks these directories.
 STYLED = cmd/... avahi/... health/... systemd/... agent agent/cluster agent/cluster/quorum agent/controlplane/... agent/failover/... agent/host/... \
@@ -86,7 +87,7 @@ lint: vet ## vet, gofmt, staticcheck, no file over 500 lines
 	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
 	@git ls-files '*.go' | xargs wc -l | awk '$$1 > 500 && $$2 != "total" { print $$2 " has over 500 lines: split it"; bad = 1 } END { exit bad }'
 	go run ./test/style $(STYLED)
-	$(TOOL) staticcheck -tags $(ALL_TAGS) ./...
+	$(with_controls) $(TOOL) staticcheck -tags $(ALL_TAGS) ./...
 
 lint-ansible: ## check the Ansible role (ansible-lint)
 	cd packaging/examples/ansible && ansible-lint --offline --strict --nocolor -q </dev/null 2>&1
@@ -117,9 +118,9 @@ armv6: ## build for ARMv6, check its size, and run the tests of health on an emu
 	@n=$$(stat -c %s .cache/relevo-armv6); echo "the ARMv6 program has $$n bytes, of 40000000 at most"; [ $$n -le 40000000 ]
 	@$(call gotest,$@,GOARCH=arm GOARM=6) -short -timeout 30m -exec 'qemu-arm-static -cpu arm1176' ./health
 
-# The kernel of a 64-bit PC runs these without emulation.
+# The kernel of a 64-bit PC runs these without emulation. Compiling takes longer than they do, so nothing is inlined.
 bits32: ## run the tests of the packages that handle files, sizes and times as 32-bit programs
-	@$(call gotest,$@,GOARCH=386) -short -timeout 30m $(patsubst %,./agent/%,addons/volumes/storage/steps addons/volumes/storage/mirror addons/backup/archive addons/backup/folder config util/durable)
+	@$(call gotest,$@,GOARCH=386) '-gcflags=all=-l -dwarf=false' -short -timeout 30m $(patsubst %,./agent/%,addons/volumes/storage/steps addons/volumes/storage/mirror addons/backup/archive addons/backup/folder config util/durable)
 
 prepare: # prints folders for PATH
 	@go run ./test/hosts/prepare
