@@ -1,5 +1,5 @@
 # The tests, in tiers; docs/dev/testing.md explains them. Nothing here runs a failed test again.
-.PHONY: test test-build test-whole test-volumes test-others vet lint lint-ansible vulns verdict race race-build armv6 bits32 prepare programs labs e2e test-arm test-machine nemesis disks test-all
+.PHONY: test test-build test-whole test-volumes test-others vet lint lint-ansible vulns verdict race race-core race-build armv6 bits32 prepare programs pages labs e2e test-arm test-machine nemesis disks test-all
 
 RESULTS ?= .cache/results
 # LABS is the number of labs with hosts that run at once.
@@ -22,7 +22,7 @@ sudo = sudo env PATH="$$PATH"
 as_root = @[ $$(id -u) = 0 ] || { echo 'Debian hosts run as containers, which needs root. Type the command again, and before it: $(sudo)' >&2; exit 1; }
 
 # Compiler, linters and tests spend less time on garbage. Programs on hosts do not get this.
-test vet lint race race-build armv6 bits32 prepare programs labs: export GOGC = 300
+test vet lint race race-core race-build armv6 bits32 prepare programs pages labs: export GOGC = 300
 
 # Go's cache does not notice a change of another program or of the kernel. So these always run: the packages that import
 # os/exec, also in their tests, and those that test the kernel. The tests of quorum start only themselves.
@@ -101,15 +101,20 @@ vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for
 RACE_FLAGS = -race -short -cpu 1 '-gcflags=modernc.org/sqlite/lib=-race=false -d=checkptr=0 -dwarf=false'
 RACE = $(RACE_FLAGS) $(patsubst %,./agent/%,api cluster/... host/gate host/takeover host/vip replica/... kube services/kubesvc services/catalog/... failover/mastership addons/volumes/volumelease) ./systemd ./avahi ./health
 # These simulate hours or days, which takes a minute here. They run with SLOW=1, and without the detector in `make test`.
-RACE_SLOW = ^Test(IdleWritesNothing|TransferToTheUnreachable|RulesWithPromtool)$$
+RACE_SLOW = ^Test(IdleWritesNothing|TagsReachAll|TransferToTheUnreachable|RulesWithPromtool)$$
 # A whole agent takes seconds here. Without SLOW=1 one test of each subject runs.
 RACE_WHOLE = Access CA Cloudy BadDisk Domains CopiedCard PowerCut MasterCutOff NoLoss GateOutlivesAgent Blackout Pause PauseWithOlderRelease Guest Hooks Join Leave \
 	KubernetesSwitchover LoneVoterWaits Metrics RecoverTwo Removal Services Doctor Switchover VerifyAndRehearse WebSessions
 race_whole = $(if $(SLOW),.,^Test($(call either,$(RACE_WHOLE)))$$)
+race_skip = $(if $(SLOW),,-skip '$(RACE_SLOW)')
+# .ci/run has time only for these. They do not need client-go and SQLite compiled for the detector.
+RACE_CORE = $(RACE_FLAGS) $(patsubst %,./agent/%,cluster/gossip cluster/peer cluster/quorum host/gate host/takeover)
 race-build: # only compiles, which can wait for idle processors
-	@CGO_ENABLED=1 go test -vet off -exec true $(RACE) $(WHOLE) >/dev/null
+	@CGO_ENABLED=1 go test -vet off -exec true $(RACE_CORE) >/dev/null
+race-core:
+	@$(call gotest,$@,CGO_ENABLED=1) -timeout 30m $(race_skip) $(RACE_CORE)
 race: ## the race detector (gcc)
-	@$(call gotest,$@,CGO_ENABLED=1) -timeout 30m $(if $(SLOW),,-skip '$(RACE_SLOW)') $(RACE)
+	@$(call gotest,$@,CGO_ENABLED=1) -timeout 30m $(race_skip) $(RACE)
 	@$(call gotest,race-whole,CGO_ENABLED=1) -timeout 60m -run '$(race_whole)' $(RACE_FLAGS) $(WHOLE)
 
 # health reads /proc and /sys, where alignment and the size of an int matter.
@@ -126,12 +131,15 @@ prepare: # prints folders for PATH
 	@go run ./test/hosts/prepare
 
 # These packages have tests with real programs, and need no lab.
-WITH_PROGRAMS = $(patsubst %,./agent/%,addons/maintenance/spread addons/maintenance/update addons/volumes/apps addons/volumes/storage/steps kube services/kubesvc controlplane/kubeadm addons/web replica replica/etcd replica/kine replica/lost $(if $(SLOW),addons/volumes/workloads cluster/quorum)) ./avahi ./test/k3s ./test/hosts
+WITH_PROGRAMS = $(patsubst %,./agent/%,addons/maintenance/spread addons/maintenance/update addons/volumes/apps addons/volumes/storage/steps kube services/kubesvc controlplane/kubeadm replica replica/etcd replica/kine replica/lost $(if $(SLOW),addons/volumes/workloads cluster/quorum)) ./avahi ./test/k3s ./test/hosts
 # Only the tests in files with the tag e2e run here: `make test` runs the others of these packages.
-tagged_tests = $(shell grep -l '^//go:build.*e2e' $(WITH_PROGRAMS:%=%/*_test.go) | xargs grep -ohP '^func \KTest\w+' | sort -u)
-programs:
+tagged_tests = $(shell grep -l '^//go:build.*e2e' $(PACKAGES:%=%/*_test.go) | xargs grep -ohP '^func \KTest\w+' | sort -u)
+programs: PACKAGES = $(WITH_PROGRAMS)
+# Chromium takes as long as all other programs, and can run beside them.
+pages: PACKAGES = ./agent/addons/web
+programs pages:
 	$(as_root)
-	@$(call gotest,$@,$(with_controls)) -tags e2e,mutants -p 1 -timeout 30m -run '^($(call either,$(tagged_tests)))$$' $(WITH_PROGRAMS)
+	@$(call gotest,$@,$(with_controls)) -tags e2e,mutants -p 1 -timeout 30m -run '^($(call either,$(tagged_tests)))$$' $(PACKAGES)
 
 # $(call listed,COLUMN,VALUE) returns the tests in those rows of test/e2e/features.
 listed = $(shell awk '/^[a-z]/ && $$$(1) == "$(2)" { $$1 = $$2 = ""; print }' test/e2e/features)
@@ -157,7 +165,7 @@ labs:
 		go run ./test/verdict -save -passes '$(PASSES)' -tree "$$tree" -partial '$(labs_partial)' $(RESULTS)/$@.json; \
 		exit $$failed
 
-e2e: $(if $(chosen),,programs) labs ## the tests on hosts and with real programs (root); FEATURE= or RUN= chooses among those on hosts
+e2e: $(if $(chosen),,programs pages) labs ## the tests on hosts and with real programs (root); FEATURE= or RUN= chooses among those on hosts
 	@$(call verdict,$^)
 
 test-arm: FORMAT = testname
