@@ -261,13 +261,14 @@ func (p *target) nextSteps(started bool) string {
 }
 
 // copyFiles returns the step that copies from the master what this host lacks of the control plane.
+// sudo asks for its password first: in the pipe, its prompt and that of ssh would take each other's answers.
 func (p *target) copyFiles() string {
 	var inside []string // paths without their first slash, as tar wants them
 	for _, f := range p.lacks {
 		inside = append(inside, strings.TrimPrefix(f, "/"))
 	}
 	return fmt.Sprintf("This host lacks parts of the control plane. Install them, or copy them from %s:\n"+
-		"     ssh %s tar -C / -chf - %s | sudo tar -C / -xf -\n     sudo systemctl daemon-reload", p.told.Node, cmp.Or(p.told.Address, p.told.Node), strings.Join(inside, " "))
+		"     sudo true && ssh %s tar -C / -chf - %s | sudo tar -C / -xf -\n     sudo systemctl daemon-reload", p.told.Node, cmp.Or(p.told.Address, p.told.Node), strings.Join(inside, " "))
 }
 
 // leftAlone says what becomes of a control plane that has data of its own, and where the manual

@@ -49,7 +49,7 @@ func TestJoinCandidate(t *testing.T) {
 		t.Errorf("%+v", c.Candidate)
 	}
 	for _, want := range []string{"becomes a candidate, with the settings of pi1", "kine.service kube-apiserver.service", "sudo mkdir -p -m 700 " + a.path("kine") + "\n",
-		"ssh 192.0.2.1 tar -C / -chf - nowhere/bin/kine nowhere/system/kine.service | sudo tar -C / -xf -\n"} {
+		"sudo true && ssh 192.0.2.1 tar -C / -chf - nowhere/bin/kine nowhere/system/kine.service | sudo tar -C / -xf -\n"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("join says nothing of %q:\n%s", want, out)
 		}

@@ -86,7 +86,7 @@ func coreExamples() map[string]string {
   sudo relevo token revoke --all`,
 		"relevo invite": `
   sudo relevo invite pi3 -o pi3.invitation
-  sudo relevo invite pi3 | ssh pi3 'umask 077; cat >invitation'
+  sudo true && sudo relevo invite pi3 | ssh pi3 'umask 077; cat >invitation'
   ssh -t pi3 'sudo relevo join invitation && rm invitation'`,
 		"relevo rename": `
   sudo relevo rename kitchen`,
@@ -146,7 +146,7 @@ func coreExamples() map[string]string {
   relevo kubernetes rbac --conditions --nodes pi1,pi2 | kubectl apply -f -`,
 		"relevo kubernetes token": `
   sudo relevo kubernetes token | install -m 600 /dev/stdin token
-  sudo relevo kubernetes token | ssh pi3 'umask 077; cat >token'
+  sudo true && sudo relevo kubernetes token | ssh pi3 'umask 077; cat >token'
   ssh -t pi3 'test -s token && sudo install -m 600 token /etc/relevo/kubernetes.token && rm token'`,
 
 		"relevo config check": `
