@@ -44,7 +44,7 @@ func newDiffLostCommand(a *App) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, err := config.LoadForPeople(options.configPath)
 		if err != nil {
-			return err
+			return AsRoot(err)
 		}
 		if cfg.Candidate == nil {
 			return errors.New("this host is no candidate, so it has no replica to compare a datastore with: run this on a candidate")

@@ -39,7 +39,7 @@ func newKubernetesConfigCommand(a *App) *cobra.Command {
 		}
 		cfg, err := config.LoadForPeople(*path)
 		if err != nil {
-			return Result{}, err
+			return Result{}, AsRoot(err)
 		}
 		admin, err := loadKubeAdmin(cfg, identityReader(cfg, holdsLease()))
 		if err != nil {

@@ -95,7 +95,7 @@ func newKubernetesTokenCommand(a *App) *cobra.Command {
 		}
 		cfg, err := config.LoadForPeople(*path)
 		if err != nil {
-			return err
+			return AsRoot(err)
 		}
 		if cfg.Candidate == nil {
 			return errors.New("this host is not a candidate, so it has no credentials for the API server: " +
