@@ -341,7 +341,8 @@ func askOthers(ctx context.Context, c *api.Client, status func() *api.Status, re
 		report(more...)
 	})
 	if err != nil && status() != nil {
-		report(api.Finding{Check: "ports", Result: api.FindingUnknown, What: err.Error(), Do: "run `relevo doctor` again in a minute; `journalctl -u relevo` tells what the agent does"})
+		report(api.Finding{Check: "ports", Result: api.FindingUnknown, What: "the checks by the other members have not ended: " + err.Error(),
+			Do: "run `relevo doctor` again in a minute; `journalctl -u relevo` tells what the agent does"})
 	}
 	return found
 }
