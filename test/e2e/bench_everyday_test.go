@@ -57,6 +57,7 @@ type everydayRun struct {
 	longest          map[string]sample // seconds between two writes of the patient client
 	probes, unready  int               // questions to the standby, and answers that rule a failover out
 	stops            map[string]int    // of a master that kept its power
+	bare             sample            // seconds for a start of the single server's control plane
 	acked, lost      int
 	voter, candidate float64 // the most MB that an agent had locked
 }
@@ -81,6 +82,9 @@ func (b *bench) everyday(p func(string, ...any)) {
 	for _, r := range runs {
 		b.t.Run(r.key, func(t *testing.T) {
 			r.start(t)
+			if r.single {
+				r.bare = bareStarts(t, r.c.nodes[0])
+			}
 			for i, e := range plan.sequence {
 				if !r.single || !e.cutsPower() {
 					r.play(i, e)
@@ -292,6 +296,12 @@ func writeEveryday(p func(string, ...any), plan everydayPlan, runs []*everydayRu
 	}
 	row("**all everyday events, s**", total(false))
 	row("**the whole sequence, s**", total(true))
+	row(fmt.Sprintf("bare start of the control plane, s: median of %d", bareRuns), func(r *everydayRun) string {
+		if !r.single {
+			return "–"
+		}
+		return fmt.Sprintf("%.1f", r.bare.at(0.5))
+	})
 	row("stops of a live master", func(r *everydayRun) string {
 		stops := 0
 		for _, n := range r.stops {

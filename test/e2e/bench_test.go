@@ -141,16 +141,15 @@ func (b *bench) cluster() *cluster {
 	if b.c == nil {
 		o := options{extra: "max_failovers: 100\n", kine: true, async: true}
 		if b.wantBare {
-			o.bare = b.bareStart
+			o.bare = func(n *node) { b.bare = bareStarts(b.t, n) }
 		}
 		b.c = newCluster(b.t, o)
 	}
 	return b.c
 }
 
-// bareStart measures the start of the control plane without relevo.
-func (b *bench) bareStart(n *node) {
-	t := b.t
+// bareStarts measures the start of the control plane without relevo.
+func bareStarts(t *testing.T, n *node) (seconds sample) {
 	for range bareRuns {
 		_, err := n.Run(stepContext(t), append([]string{"systemctl", "stop"}, reversed(hosts.Units)...)...)
 		ok(t, err)
@@ -161,9 +160,10 @@ func (b *bench) bareStart(n *node) {
 			_, err := n.Run(ctx, "curl", "-sf", "--cacert", "/etc/kubernetes/pki/ca.crt", "https://127.0.0.1:6443/readyz")
 			return err
 		}))
-		b.bare = append(b.bare, time.Since(begin).Seconds())
+		seconds = append(seconds, time.Since(begin).Seconds())
 	}
-	t.Logf("bare start of kine and the API server until /readyz: %s s", b.bare.row())
+	t.Logf("bare start of kine and the API server until /readyz: %s s", seconds.row())
+	return seconds
 }
 
 func reversed(s []string) []string {
