@@ -25,7 +25,7 @@ var Releases = map[string]string{
 }
 
 // releaseScript builds the commit $2 in the directory $1, as the version $3 for the architecture $4.
-// With this Go the standard library is compiled already.
+// It uses the Go of the tests, whose standard library is compiled already, and not the one that the release names.
 const releaseScript = `git -C "$(git rev-parse --show-toplevel)" archive "$2" | tar -x -C "$1"
 make -s -C "$1" deb VERSION="$3" SOURCE_DATE_EPOCH=0 DEB_ARCHES="$4:$4:" GOTOOLCHAIN=local COMPRESSION=none`
 

@@ -1,5 +1,5 @@
 // These tests make thousands of handshakes. Those of package peer and on hosts have the post-quantum key exchange.
-// In its place Go would choose P-384, which takes a fifth of their time.
+// The second setting selects X25519 here. Go would prefer P-384, which takes a fifth of these tests' time.
 //go:debug tlsmlkem=0
 //go:debug tlsdemote256ecc=0
 
