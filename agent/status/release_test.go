@@ -14,10 +14,10 @@ func TestMemberOfTooOldRelease(t *testing.T) {
 		tooOld bool
 	}{
 		"no tags yet":  {nil, false},
-		"release 7":    {map[string]string{cluster.TagVersion: "1.0"}, true},
-		"release 8":    {map[string]string{cluster.TagVersion: "1.0", cluster.TagBorrows: "1"}, false},
-		"this release": {map[string]string{cluster.TagVersion: "0.1", cluster.TagRelease: "9"}, false},
-		"the next":     {map[string]string{cluster.TagVersion: "0.1", cluster.TagRelease: "10"}, false},
+		"release 8":    {map[string]string{cluster.TagVersion: "1.0"}, true},
+		"release 9":    {map[string]string{cluster.TagVersion: "1.0", cluster.TagRelease: "9"}, false},
+		"this release": {map[string]string{cluster.TagVersion: "0.1", cluster.TagRelease: "10"}, false},
+		"the next":     {map[string]string{cluster.TagVersion: "0.1", cluster.TagRelease: "11"}, false},
 	} {
 		in := healthy()
 		in.members[3].Tags = c.tags

@@ -34,28 +34,15 @@ func TestSafeDefaults(t *testing.T) {
 }
 
 func (o *homeOwner) upgradeBesideMirror() {
-	n1, n2, n3 := o.nodes[0], o.nodes[1], o.nodes[2]
+	n1, n3 := o.nodes[0], o.nodes[2]
 	o.waitHealed()
 	o.waitListed("all to run", isRunning, ownedServices...)
 	n1.checkMirror(o.t, o.texts[ownVault])
 	n3.types(o.t, "workloads protect vaultwarden --yes", 0, "with automatic failover")
 	n1.must(o.t, mirrorJob+"; ! grep -r vaultwarden /root/mirror") // the control
-	upgrader := &autoLab{bareCluster: o.bareCluster}
-	o.upgradeHost(o.t, n3)
-	o.waitHealed()
-	n3.types(o.t, "workloads protect wiki --yes", 1, "too old to let a service wait")
-
-	o.upgradeHost(o.t, n2)
-	o.waitHealed()
-	upgrader.makeMaster(o.t, n2)
-	o.waitListed("all to run", isRunning, ownedServices...)
-	n3.types(o.t, "workloads protect wiki --yes", 1, "relevo on n1 would leave only a link")
-	n3.types(o.t, "reboot --dry-run n1", 0, "upgrade relevo on n1 first")
-
-	o.upgradeHost(o.t, n1)
+	o.upgradeStopped(o.t)
 	n1.checkMirror(o.t, o.texts[ownVault])
 	o.waitHealed()
-	upgrader.makeMaster(o.t, n1)
 }
 
 func (o *homeOwner) protectByDefault() {

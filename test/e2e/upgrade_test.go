@@ -44,17 +44,7 @@ func rollingUpgradeTest(t *testing.T) {
 	c.checkNothingLost(w)
 
 	t.Log("a failover from a new master to an old one")
-	// Release 8 guesses the encodings of these files.
-	n4.must(t, `printf 'services:\n  dir: /srv/K\374che\n' >>/etc/relevo/relevo.yaml; relevo config check; mkdir -p /etc/relevo/services.d
-ln -s /etc/relevo/services.d /srv/Küche
-printf 'name: Büro\ntype: _http._tcp\nport: 80\n' | iconv -f UTF-8 -t UTF-16LE >/etc/relevo/services.d/office.yaml`)
-	const owner = "stat -c '%U %G %a' /etc/relevo/relevo.yaml"
-	ownerBefore := n4.must(t, owner)
 	c.upgradeHost(t, n4) // so that both releases see the failover
-	n4.types(t, "config check", 0)
-	n4.waitPrints(t, "grep dir: /etc/relevo/relevo.yaml", "/srv/Küche")
-	n4.waitPrints(t, "relevo services", "Büro")
-	n4.waitPrints(t, owner, ownerBefore)
 	c.waitReady(2*time.Minute, n3.Name, 2)
 	oldMaster := c.failOverByPowerCut(n3, 3)
 
@@ -81,7 +71,7 @@ printf 'name: Büro\ntype: _http._tcp\nport: 80\n' | iconv -f UTF-8 -t UTF-16LE 
 	}
 
 	t.Log("the guard of the package")
-	n4.must(t, "rm /usr/lib/systemd/system/relevo-late-step@.service") // Now the package looks like one of release 7.
+	n4.must(t, "rm /usr/lib/systemd/system/relevo-log.service") // Now the package looks like one of release 8.
 	n4.checkRefusal(t, "dpkg -i /root/relevo.deb")
 	n4.must(t, "unshare --mount sh -c 'mount -t tmpfs none /run; dpkg -i /root/relevo.deb'") // A chroot has no systemd either.
 	n4.must(t, "apt-get install -y --reinstall /root/relevo.deb")
@@ -112,7 +102,12 @@ func stoppedUpgradeTest(t *testing.T, release string) {
 	controlPlane := c.controlPlaneState(master)
 	w := c.startPatientWriter()
 	master.checkUpgradeRefused(t, "relevo", "relevo-web", "relevo-apps")
+	checkConverted := func() {}
+	if release == "0.0.8" {
+		checkConverted = voter.saveInOldEncodings(t)
+	}
 	c.upgradeStopped(t)
+	checkConverted()
 	c.waitStandbys(master)
 	c.goesOn(w, "the upgrade", 2)
 	c.checkUndisturbed(t, master, controlPlane)
@@ -134,6 +129,21 @@ func stoppedUpgradeTest(t *testing.T, release string) {
 	c.checkNothingLost(w)
 	if keysNow := next.must(t, keys); keysNow != keysBefore {
 		t.Errorf("the new master has the keys\n%s\nand the old one had\n%s", keysNow, keysBefore)
+	}
+}
+
+// saveInOldEncodings writes files whose encodings release 8 has guessed. check fails unless the upgrade has converted them.
+func (n *node) saveInOldEncodings(t *testing.T) (check func()) {
+	n.must(t, `printf 'services:\n  dir: /srv/K\374che\n' >>/etc/relevo/relevo.yaml; relevo config check; mkdir -p /etc/relevo/services.d
+ln -s /etc/relevo/services.d /srv/Küche
+printf 'name: Büro\ntype: _http._tcp\nport: 80\n' | iconv -f UTF-8 -t UTF-16LE >/etc/relevo/services.d/office.yaml`)
+	const owner = "stat -c '%U %G %a' /etc/relevo/relevo.yaml"
+	ownerBefore := n.must(t, owner)
+	return func() {
+		n.types(t, "config check", 0)
+		n.waitPrints(t, "grep dir: /etc/relevo/relevo.yaml", "/srv/Küche")
+		n.waitPrints(t, "relevo services", "Büro")
+		n.waitPrints(t, owner, ownerBefore)
 	}
 }
 

@@ -62,7 +62,7 @@ func (c *cluster) upgradeStopped(t *testing.T) {
 	for _, n := range c.nodes {
 		ok(t, n.CopyIn(stepContext(t), present, "/root/relevo.deb", 0o644))
 	}
-	for _, line := range manualLines(t, "upgrade.md", "From release 7 or earlier") {
+	for _, line := range manualLines(t, "upgrade.md", "From release 8 or earlier") {
 		command, comment, _ := strings.Cut(strings.TrimPrefix(line, "sudo "), "#")
 		script := "cd /root; " + strings.Replace(command, "apt install", "apt install -y", 1)
 		switch {
@@ -105,7 +105,7 @@ func (n *node) checkRefusal(t *testing.T, install string) {
 	t.Helper()
 	out, err := n.Script(within(t, 2*time.Minute), install+" 2>&1")
 	t.Logf("%s$ %s\n%s", n.Name, install, out)
-	if err == nil || !strings.Contains(out, "the running agent is older than release 8") {
+	if err == nil || !strings.Contains(out, "the running agent is older than release 9") {
 		t.Fatalf("want a refusal, got the error %v", err)
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // LatestRelease is the only release that this version has to work beside.
-const LatestRelease = "0.0.8"
+const LatestRelease = "0.0.9"
 
 // Releases maps released versions to their commits. This version has to read what each of them stored.
 var Releases = map[string]string{
@@ -22,6 +22,7 @@ var Releases = map[string]string{
 	"0.0.6": "b757c05c",
 	"0.0.7": "2097766c",
 	"0.0.8": "4cb968b5",
+	"0.0.9": "20cc4167",
 }
 
 // releaseScript builds the commit $2 in the directory $1, as the version $3 for the architecture $4.

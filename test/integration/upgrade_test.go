@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -92,13 +93,13 @@ func TestTooOldMemberGetsNoVote(t *testing.T) {
 				reserve = h
 			}
 		}
-		reserve.Agent.Cluster.SetTag(cluster.TagRelease, "7")
+		reserve.Agent.Cluster.SetTag(cluster.TagRelease, "")
 		voter.Crash()
 		time.Sleep(quorum.ReplaceAfter + 2*time.Minute)
 		if n1.IsVoter(reserve.Name) {
 			t.Fatal("it has got a vote")
 		}
-		reserve.Agent.Cluster.SetTag(cluster.TagRelease, "")
+		reserve.Agent.Cluster.SetTag(cluster.TagRelease, strconv.Itoa(cluster.Release))
 		w.Until(5*time.Minute, "it has a vote after its upgrade", func() bool { return n1.IsVoter(reserve.Name) })
 	})
 }
