@@ -59,7 +59,8 @@ type Backup struct {
 	Node      string    `json:"node,omitempty"` // that has the file
 	File      string    `json:"file"`
 	At        time.Time `json:"at"`
-	Bytes     int64     `json:"bytes"`
+	Bytes     int64     `json:"bytes"`                // of File
+	DataBytes int64     `json:"data_bytes,omitempty"` // of the files beside it, see WithData
 	Revision  int64     `json:"revision,omitempty"`
 	Encrypted bool      `json:"encrypted"`
 	// Key is the public half of the key that its host has generated, if the backup is encrypted to that.
@@ -75,9 +76,14 @@ type Backup struct {
 	Manual      bool     `json:"manual,omitempty"` // written by hand, and so never pruned
 	// Unprotected names the local volumes that no backup can have, for people.
 	Unprotected string `json:"unprotected_volumes,omitempty"`
+	// Uncopied has the titles of the services with [WorkloadStatus.Uncopied] data.
+	Uncopied []string `json:"services_with_unprotected_data,omitempty"`
 	// Retention tells people why the backup is kept, or that it is not; "" = not known.
 	Retention string `json:"retention,omitempty"`
 }
+
+// Size returns the bytes of all its files.
+func (b Backup) Size() int64 { return b.Bytes + b.DataBytes }
 
 // Good reports whether nothing is known against it.
 func (b Backup) Good() bool { return !b.Checked.Failed() }
@@ -108,6 +114,8 @@ type BackupWriter struct {
 	Missing MissingWriter `json:"missing,omitempty"`
 	// Applications means that its backups are meant to include the data of applications and protected services.
 	Applications bool `json:"applications,omitempty"`
+	// DataUndecided means that its schedule leaves that data out as release 9 did, and the owner has not said whether it should.
+	DataUndecided bool `json:"data_undecided,omitempty"`
 	// Request is the last [VerbBackup] since its agent started.
 	Request *BackupRequest `json:"request,omitempty"`
 	// Apart means that Folder has been on another file system than the system's.
@@ -165,6 +173,8 @@ type BackupNote struct {
 	Gone    []string `json:"gone,omitempty"` // files that somebody else has taken out of the directory
 	// Plan has the File and the Retention of the backups that are left in the directory.
 	Plan []Backup `json:"plan,omitempty"`
+	// NewKey comes alone, and means that this host may have generated a key, which the candidates should get.
+	NewKey bool `json:"new_key,omitempty"`
 	// StoredKey comes alone; see BackupWriter.
 	StoredKey string `json:"stored_key,omitempty"`
 }

@@ -203,6 +203,7 @@ const (
 	CodeBackupOld                 Code = "backup-old"
 	CodeBackupFailed              Code = "backup-failed"
 	CodeBackupLacksData           Code = "backup-lacks-data"
+	CodeBackupUndecided           Code = "backup-undecided"
 	CodeBackupDamaged             Code = "backup-damaged"
 	CodeBackupUnstartable         Code = "backup-unstartable"
 	CodeBackupUnproven            Code = "backup-unproven"

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"slices"
+	"strings"
 )
 
 // Incident is what a screen or a message shows as one problem.
@@ -64,6 +65,15 @@ func AppTitle(name string) string {
 		return service
 	}
 	return AppPath(name)
+}
+
+// AppPaths joins the [AppPath] of each name.
+func AppPaths(names []string) string {
+	var paths []string
+	for _, name := range names {
+		paths = append(paths, AppPath(name))
+	}
+	return strings.Join(paths, ", ")
 }
 
 // AppPath returns the name by which commands tell an application, a protected namespace or a service from all others.

@@ -50,7 +50,7 @@ var families = []Family{
 	{"relevo_firewall_flushes_total", Counter, nil, "How often another program has removed the firewall rule of synchronous replication."},
 	{"relevo_app_copy_age_seconds", Gauge, []string{"app"}, "Time since an application's copy last equalled its data. Only on the master; absent without a copy."},
 	{"relevo_backup_age_seconds", Gauge, []string{"node"}, "Age of this host's newest good backup, if there is one. While that host is missing, the arbiter exports this and the next three with its name as node."},
-	{"relevo_backup_size_bytes", Gauge, []string{"node"}, "Size of that backup."},
+	{"relevo_backup_size_bytes", Gauge, []string{"node"}, "Size of that backup, with the data of services."},
 	{"relevo_backup_started_age_seconds", Gauge, []string{"node"}, "Age of this host's newest backup that passed a restore test, if there is one."},
 	{"relevo_backup_ok", Gauge, []string{"node"}, "0 while relevo status warns of this host's backups. Absent without backup.folder."},
 	{"relevo_replica_verified", Gauge, nil, "1 if this host's replica passed its last verification."},

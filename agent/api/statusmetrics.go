@@ -36,7 +36,7 @@ func (s *Set) AddBackups(w BackupWriter, now time.Time) {
 	}
 	if b := w.Newest; b != nil {
 		s.Add("relevo_backup_age_seconds", max(0, now.Sub(b.At)).Seconds(), labels...)
-		s.Add("relevo_backup_size_bytes", float64(b.Bytes), labels...)
+		s.Add("relevo_backup_size_bytes", float64(b.Size()), labels...)
 	}
 	if b := w.Started; b != nil {
 		s.Add("relevo_backup_started_age_seconds", max(0, now.Sub(b.At)).Seconds(), labels...)

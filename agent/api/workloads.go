@@ -74,6 +74,8 @@ type WorkloadStatus struct {
 	Behind      string    `json:"behind,omitempty"`       // the Title of the ingress controller that makes it unreachable
 	// LacksEarlierData means that it mounts a claim which has [Volume.LacksEarlierData].
 	LacksEarlierData bool `json:"lacks_earlier_data,omitempty"`
+	// Uncopied means that it has data which no copy or backup has: a local claim that is not protected, or a hostPath.
+	Uncopied bool `json:"uncopied,omitempty"`
 
 	Forecast    Forecast `json:"forecast"`
 	Protectable bool     `json:"protectable,omitempty"` // [VerbWorkloadsProtect] would do something for it

@@ -27,6 +27,7 @@ const (
 	TagCatalog       = "s"  // identifies the version of its list of services
 	TagNotify        = "no" // flags and digests of package notify
 	TagBackups       = "b"  // version of the expectation of package backup
+	TagBackupKeys    = "bk" // digest of the generated keys for backups that it holds
 	TagCloudy        = "y"  // address:port of this host in Cloudy's ring
 	TagReplicaAge    = "l"  // api.CopyAge of a standby
 	TagTrust         = "k"  // Roster.Version

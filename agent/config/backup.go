@@ -22,7 +22,9 @@ type Backup struct {
 	CheckEvery   time.Duration // between two backups that are started; 0 = only on request
 	Keep         Keep
 	Recipients   []string // public keys of age; none = a generated one, and only on a disk that others can read
-	Applications bool     // their data is written, too
+	Applications bool     // the data of applications and protected services is written, too
+	// ApplicationsSet means that a file has that key. Up to release 9 its absence meant false.
+	ApplicationsSet bool
 }
 
 // Keep tells of how many days, weeks and months the last backup stays.
@@ -30,7 +32,7 @@ type Keep struct{ Days, Weeks, Months int }
 
 // BackupDefaults returns the settings of a host without the section.
 func BackupDefaults() Backup {
-	return Backup{Every: 24 * time.Hour, At: 2 * time.Hour, CheckEvery: 7 * 24 * time.Hour, Keep: Keep{7, 4, 6}}
+	return Backup{Every: 24 * time.Hour, At: 2 * time.Hour, CheckEvery: 7 * 24 * time.Hour, Keep: Keep{7, 4, 6}, Applications: true}
 }
 
 func backup(c *Backup) []field {
@@ -47,7 +49,10 @@ func backup(c *Backup) []field {
 			}
 		}),
 		value("recipients", recipients(&c.Recipients)),
-		value("applications", boolean(&c.Applications)),
+		value("applications", func(d *decoder, n *yaml.Node, path string) {
+			c.ApplicationsSet = true
+			boolean(&c.Applications)(d, n, path)
+		}),
 	}
 }
 
@@ -124,9 +129,7 @@ func BackupSection(c Backup) string {
 	if len(c.Recipients) > 0 {
 		w.list(1, "recipients", c.Recipients)
 	}
-	if c.Applications {
-		w.raw(1, "applications", "true")
-	}
+	w.raw(1, "applications", strconv.FormatBool(c.Applications))
 	return w.b.String()
 }
 
@@ -139,9 +142,6 @@ func SetBackup(was []byte, path string, conf Backup) ([]byte, error) {
 	unset := map[string]any{}
 	if len(conf.Recipients) == 0 {
 		unset["backup.recipients"] = nil
-	}
-	if !conf.Applications {
-		unset["backup.applications"] = nil
 	}
 	text, err = Edit(text, path, unset)
 	if err != nil {

@@ -54,6 +54,7 @@ candidate:
 		if c.Join == nil {
 			c.Join = []string{}
 		}
+		c.Backup.ApplicationsSet = false
 		if c.Backup.Recipients == nil {
 			c.Backup.Recipients = []string{}
 		}

@@ -129,7 +129,7 @@ func TestEditOverridden(t *testing.T) {
 		{k3sHost, "node: n2", "node", true},
 		{k3sHost, "node: N1", "node", false},
 		{k3sHost, "node: n2", "cluster", false},
-		{k3sHost, "backup: {applications: true}", "backup.applications", true},
+		{k3sHost, "backup: {applications: false}", "backup.applications", true},
 		{k3sHost, "candidate: false", "candidate.control_plane.kind", true},
 		{k3sHost, "candidate: {priority: 2}", "candidate.vip.address", false},
 		{"cluster: home\nnode: n1\n", "candidate: {priority: 2}", "candidate", false},

@@ -202,8 +202,8 @@ backup:
   # `age-keygen -pq`. SSH and plugin keys are not supported. [] = only on a disk that others
   # can read, to the key of `relevo backup key`.
   recipients: []
-  # Also write each application's data, in a file beside the backup.
-  applications: false
+  # Also write the data of each application and protected service, in a file beside the backup.
+  applications: true
 
 # This host's schedule for updating all hosts. See docs/update.md.
 updates:

@@ -119,6 +119,7 @@ func TestPurgeKeepsOnlyCopies(t *testing.T) {
 		"nothing":           {},
 		"a backup":          {[]string{"lib/b/relevo-home-20261226T020000Z.tar.gz.age"}, []string{"lib was not removed"}},
 		"its key":           {[]string{"etc/backup.key"}, []string{"etc/backup.key stays: it opens"}},
+		"keys of others":    {[]string{"etc/backup.1f2e.key"}, []string{"etc/backup.1f2e.key stays: it opens"}},
 		"lost writes":       {[]string{aside, aside + "-wal", aside + "-pin"}, []string{aside + " stays: it has writes that a failover lost"}},
 		"not yet compared":  {[]string{ofEtcd + "/member/snap/db"}, []string{ofEtcd + " stays: it is an old datastore"}},
 		"beside k3s's own":  {[]string{outside, outside + "-pin"}, []string{outside + " stays: it has writes that a failover lost"}},

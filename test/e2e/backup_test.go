@@ -68,7 +68,7 @@ func backupTests(t *testing.T, c *cluster, o options) {
 	}
 	step("write", func(t *testing.T) { plain = c.writeBackups(t, n4) })
 	if o.k3s == "" && !o.kubeadm && !o.etcd && !o.hot { // The key does not depend on the kind of control plane.
-		step("on exFAT", func(t *testing.T) { backUpToExFAT(t, c.nodes[2], c.nodes[1]) })
+		step("on exFAT", func(t *testing.T) { backUpToExFAT(t, c.nodes[2], c.nodes[1], n4) })
 	}
 	step("encrypted, from the master", func(t *testing.T) { sealed = c.backUpFromMaster(t, n4, key) })
 

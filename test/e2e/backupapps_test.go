@@ -44,19 +44,27 @@ func TestBackupApplications(t *testing.T) {
 	var with api.Backup
 	var then string
 
-	step("not asked for", func(t *testing.T) {
+	step("declined", func(t *testing.T) {
 		const says = "lacks the data of notes: `sudo relevo backup " + stick + " --applications`"
-		n3.types(t, "backup --no-start "+stick, 0, says)
+		n3.types(t, "backup --no-start --applications=false "+stick, 0, says)
 		n1.types(t, "backup list", 0, says)
 		file := strings.TrimSpace(n3.must(t, "ls "+stick+"/relevo-*"))
 		n3.types(t, "backup check "+file, 0, says)
 		n3.types(t, "app restore notes -y --from "+file, 1, "has no data of notes")
 	})
-	step("asked for", func(t *testing.T) {
+	step("a schedule of release 9", func(t *testing.T) {
+		n3.must(t, `systemctl stop relevo; sed -i 's/"format":1,//' /var/lib/relevo/backups.json; echo 'backup: {folder: `+stick+`}' >>/etc/relevo/relevo.yaml; systemctl start relevo`)
+		n1.waitPrints(t, "relevo status || true", "the scheduled backups on n3 lack the data of notes")
+		n3.types(t, "backup --scheduled --no-start", 0, "lacks the data of notes")
+		n3.types(t, "backup --no-start --nightly --applications=false", 0, "without the data")
+		n1.waitPrints(t, "relevo status | grep 'lack the data' || echo answered", "answered")
+		n3.must(t, "rm "+stick+"/relevo-*; sed -i -E '/^backup:/,/^[^ ]/{/^(backup:| )/d}' /etc/relevo/relevo.yaml; systemctl reload relevo")
+	})
+	step("by default", func(t *testing.T) {
 		n2.writeNote(t, "first")
 		then = n2.must(t, "cd "+notesData+"; head -c 20M /dev/urandom >large; chown 7:8 large; chmod 2640 large; ln -s /etc/shadow link; "+list)
-		with = backUp(t, stick+" --applications --nightly -r "+key.Recipient().String())
-		if !slices.Equal(with.WithData, []string{"notes"}) || with.Lacks != "" {
+		with = backUp(t, stick+" --nightly -r "+key.Recipient().String())
+		if !slices.Equal(with.WithData, []string{"notes"}) || with.Lacks != "" || with.DataBytes < 20<<20 {
 			t.Fatalf("it wrote %+v", with)
 		}
 		n3.must(t, "grep 'applications: true' /etc/relevo/relevo.yaml")
@@ -85,7 +93,7 @@ func TestBackupApplications(t *testing.T) {
 		n2.must(t, "head -c 110M /dev/urandom >"+notesData+"/huge")
 		n3.types(t, "backup --scheduled --no-start", 3, "Wrote "+stick, "lacks the data of notes", "no space left")
 		n1.waitPrints(t, "relevo status", "lacks data of applications")
-		if left := n3.must(t, "ls -A "+stick+" | grep -v -e lost+found -e json$"); len(strings.Fields(left)) != 4 {
+		if left := n3.must(t, "ls -A "+stick+" | grep -v -e lost+found -e json$"); len(strings.Fields(left)) != 3 {
 			t.Errorf("the folder has %s", left)
 		}
 	})
@@ -107,7 +115,7 @@ func TestBackupApplications(t *testing.T) {
 			t.Errorf("the data is\n%s\nand was\n%s", now, then)
 		}
 		board.writeNote(t, "third")
-		board.types(t, "backup --no-start --applications /root/new", 0, "The data of notes lies beside it")
+		board.types(t, "backup --no-start /root/new", 0, "The data of notes lies beside it")
 		board.must(t, "tar -xzOf /root/new/*.app-notes.tar.gz data/www/third | grep third")
 	})
 }

@@ -13,8 +13,9 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// backUpToExFAT writes backups that every user can read, on a host that has written none. other is another member.
-func backUpToExFAT(t *testing.T, on, other *node) {
+// backUpToExFAT writes backups that every user can read, on a host that has written none. other is another candidate,
+// and voter a member that is none.
+func backUpToExFAT(t *testing.T, on, other, voter *node) {
 	const asks = "relevo status -o json | grep -B5 '\"backup-key\"' || echo content"
 	write := func(args string, encrypted bool) string {
 		t.Helper()
@@ -33,7 +34,9 @@ func backUpToExFAT(t *testing.T, on, other *node) {
 
 	ok(t, on.MountExFAT(stepContext(t), device, "/media/new"))
 	first := write("/media/new", true)
-	other.waitPrints(t, asks, "cannot be opened if that host is lost")
+	other.waitPrints(t, asks, "cannot be opened if that host and the candidates are lost")
+	carried := carry(t, on, first, other)
+	other.waitPrints(t, "relevo backup check "+carried+" || true", "Every sum is right")
 
 	// The schedule finds another stick in the place of its own.
 	on.must(t, "mount --bind /media/new "+stick)
@@ -43,7 +46,12 @@ func backUpToExFAT(t *testing.T, on, other *node) {
 	text := on.must(t, "test $(stat -c %a "+job.KeyFile+") = 600; relevo backup key 2>/dev/null")
 	key := regexp.MustCompile(`AGE-SECRET-KEY-\w+`).FindString(text)
 	on.fails(t, "echo "+key[:len(key)-1]+" | relevo backup key --confirm -", "typing error")
-	on.fails(t, "relevo backup key --confirm "+job.KeyFile, "store the key elsewhere")
+	if printed := other.must(t, "relevo backup key 2>/dev/null"); printed != text {
+		t.Errorf("the other candidate prints %q", printed)
+	}
+	for _, args := range []string{job.KeyFile, "/root/copy", "- </root/copy", "/media/new/copy"} {
+		on.fails(t, "tee /root/copy /media/new/copy <"+job.KeyFile+" >/dev/null; relevo backup key --confirm "+args, "store the key elsewhere")
+	}
 	write("--scheduled "+stick, false)
 	if said := on.must(t, "printf 'yes\\n"+key+"\\n' | script -qec 'relevo backup key' /dev/null"); !strings.Contains(said, "That is the key") {
 		t.Fatalf("at a terminal it says %s", said)
@@ -52,9 +60,9 @@ func backUpToExFAT(t *testing.T, on, other *node) {
 	other.waitPrints(t, asks, "content")
 	on.must(t, "relevo backup check "+write("--scheduled "+stick, true))
 
-	carried := carry(t, on, first, other)
-	other.fails(t, "relevo backup check "+carried, "it is encrypted; --key")
-	ok(t, other.WriteFile(stepContext(t), "/root/key.txt", []byte(text), 0o600))
-	other.must(t, "relevo backup check --key /root/key.txt "+carried)
+	carried = carry(t, on, first, voter)
+	voter.fails(t, "relevo backup check "+carried, "it is encrypted; --key")
+	ok(t, voter.WriteFile(stepContext(t), "/root/key.txt", []byte(text), 0o600))
+	voter.must(t, "relevo backup check --key /root/key.txt "+carried)
 	on.must(t, "umount "+stick+" /media/new")
 }

@@ -107,7 +107,7 @@ func (s *shop) scale(t *testing.T) {
 // backUp returns a new backup of the cluster.
 func (s *shop) backUp(t *testing.T) string {
 	s.console.must(t, "rm -rf "+stick+"/relevo-*")
-	s.console.types(t, "backup --no-start "+stick, 0)
+	s.console.types(t, "backup --no-start --applications=false "+stick, 0)
 	return s.console.must(t, "ls "+stick+"/relevo-*")
 }
 

@@ -87,7 +87,7 @@ func TestReinstall(t *testing.T) {
 	})
 	c.run("a restore of the cluster keeps the choice of fences", func(t *testing.T) {
 		const maps = "/api/v1/namespaces/kube-system/configmaps"
-		c.console.types(t, "backup --no-start "+stick, 0)
+		c.console.types(t, "backup --no-start --applications=false "+stick, 0)
 		c.kubeDo(t, http.MethodPost, maps, `{"metadata": {"name": "relevo-fenced-services"}, "data": {"Deployment_later_films": "agreed"}}`)
 		c.console.types(t, "restore -y "+c.console.must(t, "ls "+stick+"/relevo-*"), 0)
 		c.waitKube(t, maps, "the consent", func(list string) bool { return strings.Contains(list, "Deployment_later_films") })

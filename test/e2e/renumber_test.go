@@ -123,7 +123,7 @@ func TestRenumberRestore(t *testing.T) {
 			c := newCluster(t, o)
 			c.waitEnrolled()
 			n4 := c.nodes[3]
-			file := n4.must(t, "mkdir /root/saved; relevo backup /root/saved >&2 || true; ls /root/saved/*.tar.gz")
+			file := n4.must(t, "mkdir /root/saved; relevo backup /root/saved >&2 || true; ls /root/saved/*Z.tar.gz")
 			ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(c.nodes[:3]...)...))
 			n5 := c.bareBoard(t, o, "n5")
 			(&cluster{nodes: []*node{n4, n5}}).renumber(t, 78)

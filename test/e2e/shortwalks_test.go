@@ -142,7 +142,7 @@ func (w *walkLab) recoverAlone(t *testing.T) {
 func (w *walkLab) restoreOnSpare(t *testing.T) {
 	w.needServices(t, w.master, w.standby)
 	w.needWebhook(t)
-	file := w.master.must(t, "mkdir /root/saved; relevo backup --no-start /root/saved >&2 || test $? = 3; ls /root/saved/*.tar.gz")
+	file := w.master.must(t, "mkdir /root/saved; relevo backup --no-start /root/saved >&2 || test $? = 3; ls /root/saved/*Z.tar.gz")
 	file = carry(t, w.master, strings.TrimSpace(file), w.spare)
 	ok(t, w.spare.WriteFile(stepContext(t), "/usr/local/bin/k3s", w.good["k3s"], 0o755))
 	for _, n := range []*node{w.standby, w.console, w.master} { // The master is the last, so that none takes over.

@@ -185,7 +185,7 @@ func (c *cluster) gatherAndRestoreWiki(t *testing.T) {
 
 	t.Log("the namespace is deleted, and the cluster restored")
 	n4.must(t, "rm -rf "+stick+"/relevo-*")
-	n4.types(t, "backup --no-start "+stick, 0)
+	n4.types(t, "backup --no-start --applications=false "+stick, 0)
 	n3.writeWiki(t, wikiData, "deleted")
 	c.kubeDo(t, http.MethodDelete, wikiPath, "")
 	n4.waitPrints(t, "relevo volume || true", "it has no claim any more")
@@ -212,10 +212,10 @@ func TestVolumes(t *testing.T) {
 	n2, n3, n4 := c.nodes[1], c.nodes[2], c.nodes[3]
 	n4.plugStick(t, 128)
 	c.waitWiki(t, "")
-	n4.types(t, "backup --no-start "+stick, 0, "lacks the unprotected volumes wiki/media-wiki-0, wiki/pages-wiki-0")
+	n4.types(t, "backup --no-start "+stick, 0, "lacks the unprotected data of wiki", "lacks the unprotected volumes wiki/media-wiki-0, wiki/pages-wiki-0")
 	beforeProtection := strings.TrimSpace(n4.must(t, "ls "+stick+"/relevo-*"))
 	c.protectAndMoveWiki(t, n4, n2, n3)
-	n4.types(t, "backup --no-start --applications "+stick, 0, "The data of ns.wiki lies beside it")
+	n4.types(t, "backup --no-start "+stick, 0, "The data of wiki lies beside it")
 
 	t.Log("the cluster is restored to when the volumes were on n2")
 	n3.writeWiki(t, wikiData, "newer")

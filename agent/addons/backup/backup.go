@@ -6,6 +6,7 @@
 //
 // On the board with the directory, ledger.go keeps what was written, and schedule.go starts the job at night, or for
 // request.go. All members remember which backups are expected: expectation.go decides, and share.go spreads and stores it.
+// keys.go gives every candidate the keys that hosts have generated.
 package backup
 
 import (
@@ -62,6 +63,7 @@ type Keeper struct {
 	ledger ledger
 	shared shared
 	asked  chan struct{}   // a person wants a backup now
+	noted  chan struct{}   // the job has told something, and may have generated a key
 	ended  context.Context // with the context of Run
 	end    func()
 }
@@ -71,6 +73,7 @@ func New(c Config) *Keeper {
 	k := &Keeper{Config: c, node: c.Cluster.Config.Node, asked: make(chan struct{}, 1), stage: stage{kept: make(chan struct{}, 1)}}
 	k.ended, k.end = context.WithCancel(context.Background())
 	k.shared.changed = make(chan struct{}, 1)
+	k.noted = make(chan struct{}, 1)
 	k.readLedger()
 	k.readMemory()
 	return k
@@ -78,10 +81,11 @@ func New(c Config) *Keeper {
 
 // Calls between members, beside the streams.
 const (
-	PathKeys        = "/v1/backup/keys"
-	PathList        = "/v1/backup/list"
-	PathBegin       = "/v1/backup/begin"
-	PathExpectation = "/v1/backup/expectation"
+	PathKeys          = "/v1/backup/keys"
+	PathList          = "/v1/backup/list"
+	PathBegin         = "/v1/backup/begin"
+	PathExpectation   = "/v1/backup/expectation"
+	PathGeneratedKeys = "/v1/backup/generated-keys"
 )
 
 // Register mounts the streams and calls. Guests may call none.
@@ -98,6 +102,7 @@ func (k *Keeper) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathList, func(context.Context, string, cluster.Empty) (api.Backups, error) { return k.own(), nil })
 	rpc.Handle(mux, PathBegin, k.beginFor)
 	rpc.Handle(mux, PathExpectation, k.giveExpectation)
+	rpc.Handle(mux, PathGeneratedKeys, k.giveGeneratedKeys)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathBackups, k.list))
 }
 
@@ -107,6 +112,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { k.tidy(ctx) })
 	wg.Go(func() { k.shareExpectation(ctx) })
+	wg.Go(func() { k.shareKeys(ctx) })
 	k.keepSchedule(ctx)
 	wg.Wait()
 	return nil

@@ -31,7 +31,7 @@ func routineOf(w *api.BackupWriter) routine {
 	if b := w.Newest; b != nil {
 		r.File = b.File
 		r.At = b.At.Unix()
-		r.Bytes = b.Bytes
+		r.Bytes = b.Size()
 		r.Encrypted = b.Encrypted
 	}
 	return r

@@ -39,10 +39,17 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 	}
 	if r.Folder != conf.Folder { // nothing was tried there yet
 		r.Since, r.Apart, r.Failure = now, false, ""
+		r.LeftDataOut = false
 	}
 	w.Every = conf.Every.Seconds()
 	w.Apart = r.Apart
-	w.Applications = conf.Applications
+	// The data may fill the disk, or lie there unencrypted, so a schedule that nobody watches does not change by itself.
+	w.DataUndecided = r.LeftDataOut && !conf.ApplicationsSet && conf.Every > 0
+	w.Applications = conf.Applications && !w.DataUndecided
+	if w.DataUndecided {
+		warn(api.CodeBackupUndecided, "the scheduled backups on "+node+" lack the data of "+r.leftOut(), "they were set up when that was the default",
+			"to include it, type `sudo relevo backup --nightly` on "+node+"; to do without it, `sudo relevo backup --nightly --applications=false`")
+	}
 	olderThan := func(b *api.Backup, limit time.Duration) bool {
 		return limit > 0 && (b == nil && now.Sub(r.Since) > limit || b != nil && now.Sub(b.At) > limit)
 	}
@@ -53,7 +60,7 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 		warn(api.CodeBackupOld, "there is no recent backup: "+lastGood(w.Newest, node, now), cmp.Or(r.Failure, "none has come of the tries since"), again+", and mend what it says")
 	case r.Failure != "":
 		warn(api.CodeBackupFailed, "the last backup on "+node+" has failed", r.Failure, "mend that, and "+again)
-	case conf.Applications && w.Newest != nil && w.Newest.Lacks != "":
+	case w.Applications && w.Newest != nil && w.Newest.Lacks != "":
 		warn(api.CodeBackupLacksData, "the last backup on "+node+" lacks data of applications", w.Newest.Lacks, again)
 	}
 	switch {
@@ -71,13 +78,23 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 	return w
 }
 
+// leftOut names the services that the last incomplete backup lacks.
+func (r record) leftOut() string {
+	for _, b := range r.Backups {
+		if len(b.WithoutData) > 0 {
+			return api.AppPaths(b.WithoutData)
+		}
+	}
+	return "protected services"
+}
+
 // whyKeyIsNeeded tells why the owner has to store the key that this host generates; "" = there is no need.
 func (r record) whyKeyIsNeeded() string {
 	if len(r.Backups) > 0 && r.Backups[0].Readable && r.StoredKey == "" {
 		return "until then they are not encrypted, and every user can read the cluster's keys in " + filepath.Dir(r.Backups[0].File)
 	}
 	if i := slices.IndexFunc(r.Backups, func(b api.Backup) bool { return b.Key != "" }); i >= 0 && r.Backups[i].Key != r.StoredKey {
-		return "they are encrypted, and cannot be opened if that host is lost"
+		return "they are encrypted, and cannot be opened if that host and the candidates are lost"
 	}
 	return ""
 }

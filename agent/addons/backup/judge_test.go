@@ -87,10 +87,43 @@ func TestJudgeData(t *testing.T) {
 	started, conf := &api.Rehearsal{OK: true}, nightly()
 	r := record{}.with(api.BackupNote{Folder: conf.Folder, Written: &api.Backup{File: "f", At: noon, Checked: started, WithData: []string{"git"}}}, conf.Folder, noon)
 	damaged := r.with(api.BackupNote{Checked: &api.Backup{File: "f", Checked: started, WithoutData: []string{"git"}, Lacks: "it lacks git"}}, conf.Folder, noon)
+	conf.Applications = false
 	unasked := damaged.judge("pi3", conf, noon).Problems
 	conf.Applications = true
 	if whole, got := r.judge("pi3", conf, noon).Problems, damaged.judge("pi3", conf, noon).Problems; len(unasked)+len(whole) > 0 || len(got) != 1 || got[0].Why != "it lacks git" {
 		t.Errorf("not asked for: %v; whole: %v; damaged: %v", unasked, whole, got)
+	}
+}
+
+// TestScheduleOfRelease9AsksAboutData: only a schedule that has left data out unasked waits for an answer.
+func TestScheduleOfRelease9AsksAboutData(t *testing.T) {
+	lacking := api.Backup{File: "/media/usb/a", At: noon, WithoutData: []string{api.ServiceApp("wiki", "db")}, Lacks: "it lacks wiki/db"}
+	old := record{Folder: "/media/usb", Since: noon, Backups: []api.Backup{lacking}}.upgraded()
+	whole := api.BackupNote{Folder: "/media/usb", Written: &api.Backup{File: "/media/usb/b", At: noon, Manual: true}}
+	answered := func(with bool) config.Backup {
+		conf := nightly()
+		conf.Applications, conf.ApplicationsSet = with, true
+		return conf
+	}
+	for name, tt := range map[string]struct {
+		record         record
+		conf           config.Backup
+		asks, withData bool
+	}{
+		"unanswered":          {record: old, conf: nightly(), asks: true},
+		"after one by hand":   {record: old.with(whole, "/media/usb", noon).upgraded(), conf: nightly(), asks: true},
+		"declined":            {record: old, conf: answered(false)},
+		"accepted":            {record: old, conf: answered(true), withData: true},
+		"without any service": {record: record{Folder: "/media/usb", Since: noon}.upgraded(), conf: nightly(), withData: true},
+		"a new schedule":      {record: record{}.upgraded().with(api.BackupNote{Folder: "/media/usb", Written: &lacking}, "", noon).upgraded(), conf: nightly(), withData: true},
+	} {
+		w := tt.record.judge("pi3", tt.conf, noon)
+		asks := slices.ContainsFunc(w.Problems, func(p api.Problem) bool {
+			return p.Code == api.CodeBackupUndecided && strings.HasSuffix(p.What, "data of wiki/db")
+		})
+		if asks != tt.asks || w.DataUndecided != tt.asks || w.Applications != tt.withData {
+			t.Errorf("%s: %+v", name, w)
+		}
 	}
 }
 

@@ -34,7 +34,8 @@ type ledger struct {
 
 // record is the content of backups.json.
 type record struct {
-	Backups []api.Backup `json:"backups"` // the last that was written first
+	Format  int          `json:"format,omitempty"` // 0 = of release 9 or earlier
+	Backups []api.Backup `json:"backups"`          // the last that was written first
 	// See api.BackupWriter.
 	StoredKey   string   `json:"stored_key,omitempty"`
 	Unencrypted []string `json:"unencrypted,omitempty"`
@@ -44,9 +45,12 @@ type record struct {
 	Last    time.Time `json:"last,omitzero"`  // the last backup there
 	Apart   bool      `json:"apart,omitempty"`
 	Failure string    `json:"failure,omitempty"` // of the last try
+	// LeftDataOut means that the schedule is from a release that left the data of services out unasked, and has done so.
+	LeftDataOut bool `json:"left_data_out,omitempty"`
 }
 
 const (
+	ledgerFormat   = 1
 	maxLedger      = 1 << 20
 	maxUnencrypted = 16 // directories; a script may use a new one each day
 )
@@ -62,6 +66,16 @@ func (k *Keeper) readLedger() {
 		k.ledger.record = record{}
 		k.Cluster.Log.Warn("the list of this host's backups cannot be read, and begins anew", "err", err)
 	}
+	k.ledger.record = k.ledger.upgraded()
+}
+
+// upgraded returns the record in the present format.
+func (r record) upgraded() record {
+	if r.Format == 0 {
+		r.Format = ledgerFormat
+		r.LeftDataOut = slices.ContainsFunc(r.Backups, func(b api.Backup) bool { return len(b.WithoutData) > 0 })
+	}
+	return r
 }
 
 // unencrypted returns the directories with backups that are not encrypted, or that had some before a disk was swapped.
@@ -84,6 +98,7 @@ func (r record) with(n api.BackupNote, folder string, now time.Time) record {
 			r.Backups[i].Checked = n.Checked.Checked
 			if c := n.Checked; c.Lacks != "" && len(c.WithData) < len(b.WithData) { // a file of an application is damaged, or gone
 				r.Backups[i].WithData, r.Backups[i].WithoutData, r.Backups[i].Lacks = c.WithData, c.WithoutData, c.Lacks
+				r.Backups[i].DataBytes = c.DataBytes
 			}
 		}
 	}
@@ -101,6 +116,7 @@ func (r record) with(n api.BackupNote, folder string, now time.Time) record {
 	}
 	if r.Folder != n.Folder {
 		r.Folder, r.Since, r.Last, r.Apart = n.Folder, now, time.Time{}, false
+		r.LeftDataOut = false
 	}
 	if r.Failure, r.Apart = n.Failure, r.Apart || n.Apart; n.Written != nil {
 		r.Last = n.Written.At
@@ -124,6 +140,10 @@ func (k *Keeper) takeNote(w http.ResponseWriter, r *http.Request) {
 
 // keep writes a note into the ledger and the audit, and tells the hooks.
 func (k *Keeper) keep(who api.Who, n api.BackupNote) error {
+	wait.Wake(k.noted)
+	if n.NewKey {
+		return nil
+	}
 	if n.Opened != "" {
 		k.note(who, "backup open", n.Opened, nil)
 		return nil

@@ -8,7 +8,6 @@ import (
 	"fmt"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/util/sanitize"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -30,10 +29,6 @@ func (k *Keeper) order(ctx context.Context, o api.Order, d api.Done) (api.Done, 
 	for _, w := range all.Writers {
 		if w.Folder == "" || cmp.Or(o.To, w.Node) != w.Node {
 			continue
-		}
-		// Release 8 would ignore the field, and write a backup without the data.
-		if m, _ := k.Cluster.Member(w.Node); o.Applications && m.Tags[cluster.TagRelease] == "" {
-			return d, fmt.Errorf("the relevo on %s is too old for this request: upgrade it, or type `sudo relevo backup --applications --nightly` there", w.Node)
 		}
 		err := k.Cluster.Ask(ctx, w.Node, PathBegin, o, &d)
 		return d, err

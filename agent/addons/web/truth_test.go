@@ -103,7 +103,8 @@ func TestPageFollowsABackup(t *testing.T) {
 	answers := crowd(3, 7)
 	status := answers["status"].(api.Status)
 	status.Problems = []api.Problem{{Code: api.CodeBackupOld, Values: api.Values{Node: "pi3"}}}
-	status.Backups = []api.BackupWriter{{Node: "pi3", Folder: "/media/usb", Newest: &api.Backup{At: time.Now(), WithoutData: []string{"gitea"}}}}
+	newest := api.Backup{At: time.Now(), Bytes: 2e6, DataBytes: 40e6, WithoutData: []string{"gitea", "b", "c", "d", "last"}, Uncopied: []string{"grafana"}}
+	status.Backups = []api.BackupWriter{{Node: "pi3", Folder: "/media/usb", Newest: &newest}}
 	answers["status"] = status
 	var c *changing
 	var asked api.BackupRequest
@@ -114,6 +115,9 @@ func TestPageFollowsABackup(t *testing.T) {
 	})
 	c.has(".edge button", "Back up now")
 	c.See("It lacks the data of \u2068gitea")
+	c.See("and \u2068last")
+	c.See("It lacks the unprotected data of \u2068grafana")
+	c.See("42 MB on pi3")
 	for _, tt := range []struct {
 		button, badge string
 		outcome       api.BackupOutcome

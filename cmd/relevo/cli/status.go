@@ -379,5 +379,5 @@ func backupDetails(p *Printer, writer api.BackupWriter) []string {
 	if writer.Newest.Started() {
 		started = "started"
 	}
-	return []string{p.Since(writer.Newest.At) + " ago", Size(float64(writer.Newest.Bytes)) + " on " + writer.Node, started}
+	return []string{p.Since(writer.Newest.At) + " ago", Size(float64(writer.Newest.Size())) + " on " + writer.Node, started}
 }

@@ -55,7 +55,9 @@ func OfferNightly(ctx context.Context, d setup.Dialogue, path string, conf, pres
 		how = "encrypted"
 	}
 	if conf.Applications {
-		how += ", with the data of applications"
+		how += ", with the data of applications and protected services"
+	} else {
+		how += ", without the data of applications and protected services"
 	}
 	d.Say("This host writes one, "+how+", every %s, at %02d:%02d, and keeps the last of %d days, %d weeks and %d months: see `backup:` in %s.",
 		config.Short(conf.Every), int(conf.At.Hours()), int(conf.At.Minutes())%60, conf.Keep.Days, conf.Keep.Weeks, conf.Keep.Months, path)

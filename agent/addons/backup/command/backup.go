@@ -29,11 +29,12 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 		Short: "Create, list, verify and open backups",
 		Long: "Write a backup of the cluster into FOLDER (default: backup.folder), on any\n" +
 			"member. It is one file with the datastore, the keys and the settings, taken from a standby\n" +
-			"if there is one. The file is verified, and a restore is tested in a sandbox.\n" +
+			"if there is one, and a file with the data of each application and protected service.\n" +
+			"The files are verified, and a restore is tested in a sandbox.\n" +
 			"Then the command offers to schedule a nightly backup.\n\n" +
 			"The file has every secret of the cluster: --recipient encrypts it. On a disk that others can\n" +
 			"read, such as FAT, the default is the key of `relevo backup key`. Exit code 3 if the backup\n" +
-			"was written, but the restore was not tested or requested data is missing.",
+			"was written, but the restore was not tested or the data of a service is missing.",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return fmt.Errorf("`relevo backup` takes only FOLDER: leave %q out", args[1])
@@ -50,7 +51,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 	var nightly, applications bool
 	f := cmd.Flags()
 	f.StringArrayVarP(&recipients, "recipient", "r", nil, "encrypt it to this public `key`, age1… (default: backup.recipients)")
-	f.BoolVar(&applications, "applications", false, "also write a file with each application's data (default: backup.applications)")
+	f.BoolVar(&applications, "applications", false, "write the data of applications and protected services; false leaves it out (default: backup.applications, which is true)")
 	f.BoolVar(&nightly, "nightly", false, "do not ask: write one into this folder every night; if that is set up already, write none now")
 	f.BoolVar(&w.NoStart, "no-start", false, "skip the restore test")
 	f.BoolVar(&w.Scheduled, "scheduled", false, "do as at night: start it only if that is due, and prune older ones")
@@ -77,7 +78,15 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 		if conf.Folder = w.Folder; f.Changed("applications") {
 			conf.Applications = applications
 		}
+		conf.ApplicationsSet = conf.ApplicationsSet || nightly || f.Changed("applications")
+		if w.Agent, err = a.Client(); err != nil {
+			return cli.Result{}, err
+		}
+		defer w.Agent.Close()
+		undecided := !configured.ApplicationsSet && isDataUndecided(cmd.Context(), w.Agent, w.Config.Node)
+		configured.Applications = configured.Applications && !undecided
 		same := configured.Folder == conf.Folder && slices.Equal(configured.Recipients, conf.Recipients) && configured.Applications == conf.Applications
+		same = same && !(undecided && nightly)                       // To decline is an answer too.
 		if nightly && same && configured.Every > 0 && !w.Scheduled { // One more would be kept for ever, as a manual backup.
 			a.Show(func(p *cli.Printer) {
 				p.Text("This host writes such backups into %s already. `sudo relevo backup` writes one now.", w.Folder)
@@ -90,10 +99,6 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 				return cli.Result{}, fmt.Errorf("no backup was written: %w", err)
 			}
 		}
-		if w.Agent, err = a.Client(); err != nil {
-			return cli.Result{}, err
-		}
-		defer w.Agent.Close()
 		if w.By = a.Env("SUDO_USER"); w.Scheduled && w.By == "" {
 			w.By = backup.Scheduler
 		}
@@ -110,7 +115,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 		if progress.End(); err != nil {
 			return cli.Result{}, cli.AsRoot(err)
 		}
-		if !written.Good() || !written.Started() && !w.NoStart && !w.Scheduled || conf.Applications && written.Lacks != "" {
+		if !written.Good() || !written.Started() && !w.NoStart && !w.Scheduled || written.WantsData && written.Lacks != "" {
 			a.Code = cli.ExitDegraded
 		}
 		a.Show(func(p *cli.Printer) { showWritten(p, written) })
@@ -119,7 +124,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 		if w.Attended && written.KeyUnstored { // a script's output ends up in logs
 			key, err := w.MakeKey()
 			if err == nil {
-				stored, err = handOverKey(cmd.Context(), a, d, w.Config.Node, key)
+				stored, err = handOverKey(cmd.Context(), a, d, w.Config.Node, key, job.HeldKeys(job.KeyFile))
 			}
 			if err != nil {
 				return result, setup.Unfinished(err, "the backup is written, and the schedule is unchanged. "+storeAdvice)
@@ -136,6 +141,12 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 	})
 	cmd.AddCommand(newBackupListCommand(a), newBackupCheckCommand(a), newBackupOpenCommand(a), newBackupPruneCommand(a), newBackupKeyCommand(a, job.KeyFile), newBackupForgetCommand(a))
 	return cmd
+}
+
+// isDataUndecided reports whether the schedule of this host, node, has [api.BackupWriter.DataUndecided].
+func isDataUndecided(ctx context.Context, agent *api.Client, node string) bool {
+	all, _ := agent.Backups(ctx) // The backup reports an agent that does not answer.
+	return slices.ContainsFunc(all.Writers, func(w api.BackupWriter) bool { return w.Node == node && w.DataUndecided })
 }
 
 // ownConfig reads the configuration of this host for a command that works on its disks.
@@ -155,7 +166,7 @@ func showWritten(p *cli.Printer, w job.Written) {
 	if w.Encrypted {
 		how = "encrypted"
 	}
-	p.Text("Wrote %s: %s, %s, revision %d. Every sum was read back.", w.File, cli.Size(float64(w.Bytes)), how, w.Revision)
+	p.Text("Wrote %s: %s, %s, revision %d. Every sum was read back.", w.File, cli.Size(float64(w.Size())), how, w.Revision)
 	if w.Checked != nil {
 		showStart(p, *w.Checked)
 	}
@@ -202,6 +213,7 @@ func newBackupListCommand(a *cli.App) *cobra.Command {
 						found[i].Node, found[i].Checked = known.Backups[k].Node, known.Backups[k].Checked
 						found[i].WithoutData, found[i].Lacks = known.Backups[k].WithoutData, known.Backups[k].Lacks
 						found[i].Unprotected = known.Backups[k].Unprotected
+						found[i].Uncopied = known.Backups[k].Uncopied
 						found[i].Manual, found[i].Retention = known.Backups[k].Manual, known.Backups[k].Retention
 					}
 				}
@@ -233,7 +245,7 @@ func showBackups(p *cli.Printer, all api.Backups, args []string) {
 		case !b.Good():
 			started = cli.Span{Colour: cli.Red, Text: "failed"}
 		}
-		rows = append(rows, []cli.Span{{Text: cli.Dash(p.Since(b.At))}, {Text: cli.Size(float64(b.Bytes))}, started, {Text: cli.Dash(b.Node)}, {Text: b.File}, {Text: cli.Dash(b.Retention)}, {Text: cli.Dash(strings.Join(b.WithData, ", "))}}[:len(heads)])
+		rows = append(rows, []cli.Span{{Text: cli.Dash(p.Since(b.At))}, {Text: cli.Size(float64(b.Size()))}, started, {Text: cli.Dash(b.Node)}, {Text: b.File}, {Text: cli.Dash(b.Retention)}, {Text: cli.Dash(api.AppPaths(b.WithData))}}[:len(heads)])
 	}
 	switch {
 	case len(rows) > 0:
@@ -271,7 +283,7 @@ func showBackups(p *cli.Printer, all api.Backups, args []string) {
 // showData tells of which applications a backup has the data.
 func showData(p *cli.Printer, b api.Backup) {
 	if len(b.WithData) > 0 {
-		p.Text("The data of %s lies beside it, in a file each.", strings.Join(b.WithData, ", "))
+		p.Text("The data of %s lies beside it, in a file each: %s of the whole.", api.AppPaths(b.WithData), cli.Size(float64(b.DataBytes)))
 	}
 	if b.Lacks != "" {
 		p.Line(cli.Span{Colour: cli.Yellow, Text: "Note: "}, cli.Span{Text: b.Lacks})
@@ -280,6 +292,9 @@ func showData(p *cli.Printer, b api.Backup) {
 }
 
 func showUnprotected(p *cli.Printer, b api.Backup) {
+	if len(b.Uncopied) > 0 {
+		p.Line(cli.Span{Colour: cli.Yellow, Text: "Note: "}, cli.Span{Text: "the backup lacks the unprotected data of " + strings.Join(b.Uncopied, ", ") + ": see `relevo workloads`"})
+	}
 	if b.Unprotected != "" {
 		p.Line(cli.Span{Colour: cli.Yellow, Text: "Note: "}, cli.Span{Text: "the backup lacks the unprotected volumes " + b.Unprotected + ": see `relevo volume`"})
 	}

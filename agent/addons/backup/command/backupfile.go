@@ -25,7 +25,7 @@ import (
 
 // AddKeyFlag adds the flag for the private key, and returns what opens a backup with it.
 func AddKeyFlag(a *cli.App, cmd *cobra.Command) (open func(path string) (*job.File, *cli.Progress, error)) {
-	keyFile := cmd.Flags().String("key", "", "`file` with the private key of an encrypted backup; - = the standard input (default: the key that this host has generated)")
+	keyFile := cmd.Flags().String("key", "", "`file` with the private key of an encrypted backup; - = the standard input (default: the generated keys that this host has)")
 	return func(path string) (*job.File, *cli.Progress, error) {
 		path, err := filepath.Abs(path)
 		p := a.NewProgress()
@@ -35,8 +35,8 @@ func AddKeyFlag(a *cli.App, cmd *cobra.Command) (open func(path string) (*job.Fi
 		case *keyFile != "":
 			f.Keys, err = readKeys(cmd, "--key", *keyFile)
 		default:
-			if key, err := job.ReadKey(job.KeyFile); err == nil { // most backups need none, and the others tell so
-				f.Keys = []archive.Key{key}
+			for _, key := range job.HeldKeys(job.KeyFile) {
+				f.Keys = append(f.Keys, key)
 			}
 		}
 		return f, p, err
@@ -81,6 +81,7 @@ type checkedBackup struct {
 	Checked   *api.Rehearsal   `json:"checked"`
 	Why       string           `json:"why,omitempty"` // Checked is null
 	// As in api.Backup.
+	DataBytes   int64    `json:"data_bytes,omitempty"`
 	WithData    []string `json:"applications_with_data,omitempty"`
 	WithoutData []string `json:"applications_without_data,omitempty"`
 	Lacks       string   `json:"lacks,omitempty"`
@@ -124,6 +125,7 @@ func newBackupCheckCommand(a *cli.App) *cobra.Command {
 		}
 		told, broken = file.CheckData(ctx, contents.Manifest)
 		result := checkedBackup{File: file.Path, Encrypted: file.Encrypted, Manifest: contents.Manifest, WithData: told.WithData, WithoutData: told.WithoutData, Lacks: told.Lacks}
+		result.DataBytes = told.DataBytes
 		found, err := file.Examine(ctx, agent, url.Values{api.ParamFor: {api.ForCheck}, api.ParamBy: {by}, api.ParamFile: {file.Path}})
 		if err != nil {
 			result.Why = err.Error()

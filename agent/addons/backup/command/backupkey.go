@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 	"filippo.io/age"
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"relevo.dev/relevo/agent/addons/backup/archive"
 	"relevo.dev/relevo/agent/addons/backup/job"
@@ -21,7 +23,7 @@ import (
 	"relevo.dev/relevo/cmd/relevo/cli"
 )
 
-const confirmAdvice = "`sudo relevo backup key --confirm FILE` then tells relevo that you have it; - in place of FILE reads the standard input."
+const confirmAdvice = "From the machine that has your copy, `ssh HOST sudo relevo backup key --confirm - <key.txt` then tells relevo that you have it."
 
 const storeAdvice = "This host keeps the key, and you have to store it elsewhere too. " + confirmAdvice
 
@@ -30,13 +32,15 @@ func newBackupKeyCommand(a *cli.App, keyFile string) *cobra.Command {
 		Use:   "key",
 		Short: "Print the key for backups on FAT, or confirm that you have stored it",
 		Long: "Print the private key to which this host encrypts backups on a disk that others can read, such\n" +
-			"as FAT and exFAT. The first use generates it. Store it away from the cluster: without it those\n" +
-			"backups cannot be opened once this host is lost.\n\n" +
+			"as FAT and exFAT. The first use generates it. Every candidate gets it, and prints the keys of\n" +
+			"the other hosts too. Store them away from the cluster: without them those backups cannot be\n" +
+			"opened once this host and the candidates are lost.\n\n" +
 			"`relevo status` asks for that until you show your copy, at the terminal or with --confirm. Only\n" +
-			"then are nightly backups encrypted on a disk that has had unencrypted ones.",
+			"then are nightly backups encrypted on a disk that has had unencrypted ones. A file on a disk of\n" +
+			"this host is no such copy.",
 		Args: cobra.NoArgs,
 	}
-	copyFile := cmd.Flags().String("confirm", "", "`file` with your copy of the key; - = the standard input")
+	copyFile := cmd.Flags().String("confirm", "", "`file` with your copy of the key, on a network share; - = the standard input")
 	path := cmd.Flags().String("config", config.DefaultPath, "configuration `file`")
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (cli.Result, error) {
 		cfg, err := ownConfig(a, *path)
@@ -51,13 +55,14 @@ func newBackupKeyCommand(a *cli.App, keyFile string) *cobra.Command {
 		}
 		key, err := job.ReadKey(keyFile)
 		if errors.Is(err, fs.ErrNotExist) {
-			return cli.Result{}, errors.New("this host has no key yet: `sudo relevo backup key` generates one")
+			return cli.Result{}, errors.New("this host has generated no key: type this on the host that writes the backups, after `sudo relevo backup key` there")
 		}
 		if err != nil {
 			return cli.Result{}, cli.AsRoot(err)
 		}
-		if isSameFile(*copyFile, keyFile) {
-			return cli.Result{}, errors.New("that file would be lost with this host: store the key elsewhere, and type `sudo relevo backup key --confirm FILE` with that copy")
+		if isOnThisHost(*copyFile, cmd.InOrStdin()) {
+			return cli.Result{}, errors.New("that file is on this host, and would be lost with it: store the key elsewhere, and paste it into `sudo relevo backup key`; " +
+				"or type `ssh " + cfg.Node + " sudo relevo backup key --confirm - <key.txt` on the machine that has it")
 		}
 		copies, err := readKeys(cmd, "--confirm", *copyFile)
 		if err != nil {
@@ -74,11 +79,25 @@ func newBackupKeyCommand(a *cli.App, keyFile string) *cobra.Command {
 
 var errOtherKey = errors.New("that is not the key of this host: `sudo relevo backup key` prints it")
 
-// isSameFile reports whether path leads to keyFile.
-func isSameFile(path, keyFile string) bool {
-	given, errGiven := os.Stat(path)
-	own, errOwn := os.Stat(keyFile)
-	return errGiven == nil && errOwn == nil && os.SameFile(given, own)
+// networkFileSystems are those whose files lie on another machine, as statfs names them.
+var networkFileSystems = []uint32{unix.NFS_SUPER_MAGIC, unix.SMB2_SUPER_MAGIC, unix.CIFS_SUPER_MAGIC, unix.CEPH_SUPER_MAGIC}
+
+// isOnThisHost reports whether path is a file in this host's memory or on a disk that is plugged into it, which may well
+// be the one with the backups. The path - stands for stdin. Where a pipe or a terminal has its text from cannot be seen.
+func isOnThisHost(path string, stdin io.Reader) bool {
+	if path == "-" {
+		file, isFile := stdin.(*os.File)
+		if !isFile {
+			return false
+		}
+		path = fmt.Sprint("/proc/self/fd/", file.Fd())
+	}
+	var stat unix.Stat_t
+	if unix.Stat(path, &stat) != nil || stat.Mode&unix.S_IFMT != unix.S_IFREG || stat.Nlink == 0 { // A here-document has no name.
+		return false
+	}
+	var disk unix.Statfs_t
+	return unix.Statfs(path, &disk) != nil || !slices.Contains(networkFileSystems, uint32(disk.Type))
 }
 
 func hasKey(keys []archive.Key, key *age.X25519Identity) bool {
@@ -88,24 +107,57 @@ func hasKey(keys []archive.Key, key *age.X25519Identity) bool {
 	})
 }
 
-// showKey hands this host's key over, and generates it if there is none.
+// showKey hands this host's keys over. It generates one, unless this host only keeps those of others: an owner who asks a
+// candidate must get the key of the backups, and not a new one that opens nothing.
 func showKey(ctx context.Context, a *cli.App, d setup.Dialogue, node, keyFile string) (cli.Result, error) {
 	_, readErr := job.ReadKey(keyFile)
+	if held := job.HeldKeys(keyFile); errors.Is(readErr, fs.ErrNotExist) && len(held) > 0 && !writesBackups(ctx, a, node) {
+		return showKeysOfOthers(a, d, held)
+	}
 	key, err := job.MakeKey(keyFile)
 	if err != nil {
 		return cli.Result{}, err
 	}
-	result := cli.Result{Changed: readErr != nil, Details: map[string]string{"key": key.String()}}
+	result := cli.Result{Changed: readErr != nil, Details: keyDetails(key, job.HeldKeys(keyFile))}
 	if !a.ForScript() {
-		_, err = handOverKey(ctx, a, d, node, key)
+		_, err = handOverKey(ctx, a, d, node, key, job.HeldKeys(keyFile))
 	}
 	return result, setup.Unfinished(err, "the key is not confirmed. "+storeAdvice)
 }
 
-// handOverKey prints this host's key. At a terminal it asks for the owner's copy, and reports whether it got that.
-func handOverKey(ctx context.Context, a *cli.App, d setup.Dialogue, node string, key *age.X25519Identity) (stored bool, err error) {
-	if _, err := fmt.Fprint(a.Stdout, job.KeyText(key)); err != nil {
+// writesBackups reports whether this host, node, has a directory for backups or has written one.
+func writesBackups(ctx context.Context, a *cli.App, node string) bool {
+	agent, err := a.Client()
+	if err != nil {
+		return false
+	}
+	defer agent.Close()
+	all, _ := agent.Backups(ctx) // Without an agent it writes none.
+	return slices.ContainsFunc(all.Writers, func(w api.BackupWriter) bool { return w.Node == node })
+}
+
+func showKeysOfOthers(a *cli.App, d setup.Dialogue, held job.Keyring) (result cli.Result, err error) {
+	result.Details = keyDetails(held[held.Public()[0]], held)
+	if !a.ForScript() {
+		_, err = fmt.Fprint(a.Stdout, held.Text())
+		d.Say("This opens the backups of other hosts. Store it away from the cluster, and confirm that with `sudo relevo backup key` on the host that writes them.")
+	}
+	return result, err
+}
+
+// keyDetails is what a script gets: one key, and the text of a file with all.
+func keyDetails(key *age.X25519Identity, held job.Keyring) map[string]string {
+	return map[string]string{"key": key.String(), "all_keys": held.Text()}
+}
+
+// handOverKey prints this host's key, and then the others that it holds. At a terminal it asks for the owner's copy of
+// the first, and reports whether it got that.
+func handOverKey(ctx context.Context, a *cli.App, d setup.Dialogue, node string, key *age.X25519Identity, held job.Keyring) (stored bool, err error) {
+	if _, err := fmt.Fprint(a.Stdout, job.KeyText(key), held.Text(key.Recipient().String())); err != nil {
 		return false, err
+	}
+	if len(held) > 1 {
+		d.Say("The first key is this host's. The others open the backups of other hosts, so keep them with it.")
 	}
 	d.Say("Store this key away from the cluster and from the backup disk, for instance in a password manager.")
 	for d.In != nil {

@@ -55,12 +55,14 @@ func TestBackupKeyIsRepeatable(t *testing.T) {
 	}
 	socket := apitest.Serve(t, server.Config{Source: clitest.Echo{}, Questions: []server.Question{list},
 		Streams: map[string]http.HandlerFunc{api.PathBackupNote: takeNote}})
+	var stdin string
 	twice := func(args ...string) {
 		t.Helper()
 		for _, want := range []bool{true, false} {
 			var out strings.Builder
 			a := &cli.App{Socket: socket, Stdout: &out, Stderr: io.Discard, Now: time.Now, Env: func(string) string { return "" }}
 			cmd := newBackupKeyCommand(a, dir+"/backup.key")
+			cmd.SetIn(strings.NewReader(stdin))
 			cmd.SetArgs(append(args, "--config", dir+"/relevo.yaml", "-o", "json"))
 			var result struct{ Changed bool }
 			if err := errors.Join(cmd.ExecuteContext(t.Context()), json.Unmarshal([]byte(out.String()), &result)); err != nil || result.Changed != want {
@@ -73,16 +75,60 @@ func TestBackupKeyIsRepeatable(t *testing.T) {
 	}
 	twice()
 	key, err := job.ReadKey(dir + "/backup.key")
-	if err == nil {
-		err = os.WriteFile(dir+"/copy", []byte(job.KeyText(key)), 0o600)
-	}
 	if err != nil {
 		t.Fatal(err)
 	}
 	mu.Lock()
 	writers[1].StoredKey = key.Recipient().String()
 	mu.Unlock()
-	twice("--confirm", dir+"/copy")
+	stdin = job.KeyText(key)
+	twice("--confirm", "-")
+}
+
+// TestCopyOnThisHostConfirmsNothing has no agent, so a copy that is accepted fails later. The pipe is the control.
+func TestCopyOnThisHostConfirmsNothing(t *testing.T) {
+	dir := keyDir(t)
+	key, err := job.MakeKey(dir + "/backup.key")
+	if err != nil {
+		t.Fatal(err)
+	}
+	piped, writer, errPipe := os.Pipe()
+	_, errWrite := writer.WriteString(job.KeyText(key))
+	err = errors.Join(errPipe, errWrite, writer.Close(), os.WriteFile(dir+"/copy", []byte(job.KeyText(key)), 0o600),
+		os.Symlink("copy", dir+"/link"), os.WriteFile(dir+"/relevo.yaml", []byte("cluster: home\nnode: n1\n"), 0o600))
+	redirected, errOpen := os.Open(dir + "/copy")
+	if err := errors.Join(err, errOpen); err != nil {
+		t.Fatal(err)
+	}
+	defer piped.Close()
+	defer redirected.Close()
+	for _, tt := range []struct {
+		path  string
+		stdin *os.File
+	}{{dir + "/backup.key", nil}, {dir + "/copy", nil}, {dir + "/link", nil}, {"-", redirected}, {"-", piped}} {
+		cmd := newBackupKeyCommand(&cli.App{Socket: dir + "/none", Stdout: io.Discard, Stderr: io.Discard, Env: func(string) string { return "" }}, dir+"/backup.key")
+		cmd.SetIn(tt.stdin)
+		cmd.SetErr(io.Discard)
+		cmd.SetOut(io.Discard)
+		cmd.SetArgs([]string{"--confirm", tt.path, "--config", dir + "/relevo.yaml"})
+		err := cmd.ExecuteContext(t.Context())
+		if refused := err != nil && strings.Contains(err.Error(), "would be lost with it"); refused != (tt.stdin != piped) {
+			t.Errorf("%+v: %v", tt, err)
+		}
+	}
+}
+
+func TestCandidatePrintsTheKeyOfTheBackups(t *testing.T) {
+	writer, candidate := keyDir(t)+"/backup.key", keyDir(t)+"/backup.key"
+	key, err := job.MakeKey(writer)
+	if err := errors.Join(err, os.Rename(writer, job.RingFile(candidate, "id"))); err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	result, err := showKey(t.Context(), &cli.App{Socket: writer + ".none", Stdout: &out}, setup.Dialogue{Out: io.Discard}, "n2", candidate)
+	if err != nil || result.Changed || out.String() != job.KeyText(key) {
+		t.Errorf("%+v, %v: it prints %s", result, err, &out)
+	}
 }
 
 func TestInterruptedKeySaysWhatIsDone(t *testing.T) {

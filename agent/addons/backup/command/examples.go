@@ -6,11 +6,11 @@ func Examples() map[string]string {
 	return map[string]string{
 		"relevo backup": `
   sudo relevo backup /media/usb
-  sudo relevo backup /media/usb --applications
+  sudo relevo backup /media/usb --applications=false
   sudo relevo backup /media/usb --recipient age1ql3z7hjy… --nightly`,
 		"relevo backup key": `
   sudo relevo backup key
-  sudo relevo backup key --confirm - <key.txt`,
+  ssh pi3 sudo relevo backup key --confirm - <key.txt`,
 		"relevo backup forget": `
   sudo relevo backup forget`,
 		"relevo backup list": `

@@ -28,6 +28,16 @@ func DataBeside(backup string) []string {
 	return dataAmong(entries, backup)
 }
 
+// DataBytes returns the size of the files with the data of these applications, beside a backup.
+func DataBytes(backup string, applications []string) (bytes int64) {
+	for _, name := range applications {
+		if info, err := os.Stat(DataFile(backup, name)); err == nil {
+			bytes += info.Size()
+		}
+	}
+	return bytes
+}
+
 func dataAmong(entries []os.DirEntry, backup string) (applications []string) {
 	backup = filepath.Base(backup)
 	for _, e := range entries {

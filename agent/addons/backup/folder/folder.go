@@ -190,6 +190,9 @@ const (
 	flushEvery = 8 << 20
 	// spareRoom stays free on a disk that the cluster needs, too.
 	spareRoom = 256 << 20
+	// kubeletShare is the percentage of such a disk that the data of applications leaves free. By default a kubelet
+	// evicts pods below 15.
+	kubeletShare = 17
 )
 
 func (p *Part) Write(b []byte) (int, error) {
@@ -212,10 +215,17 @@ func (p *Part) checkRoom() error {
 	if unix.Fstatfs(int(p.Fd()), &s) != nil || s.Blocks == 0 { // some shares do not tell
 		return nil
 	}
-	free := int64(s.Bavail) * int64(s.Bsize)
+	return p.checkFree(int64(s.Bavail)*int64(s.Bsize), int64(s.Blocks)*int64(s.Bsize))
+}
+
+func (p *Part) checkFree(free, total int64) error {
 	if p.folder.Shared {
-		if free -= spareRoom; free < 0 {
-			return fmt.Errorf("write to %s: the last %d MB of this host's own disk stay free: %w", p.folder.Path, spareRoom>>20, unix.ENOSPC)
+		reserve := int64(spareRoom)
+		if p.Spare > 0 {
+			reserve = max(reserve, total/100*kubeletShare)
+		}
+		if free -= reserve; free < 0 {
+			return fmt.Errorf("write to %s: the last %d MB of this host's own disk stay free: %w", p.folder.Path, reserve>>20, unix.ENOSPC)
 		}
 	}
 	if free < p.Spare {

@@ -118,3 +118,21 @@ func TestPart(t *testing.T) {
 		t.Errorf("in the bare mount point: %v", err)
 	}
 }
+
+// TestDataLeavesRoomForTheKubelet: the data of a service must not get the pods of the host evicted.
+func TestDataLeavesRoomForTheKubelet(t *testing.T) {
+	const gigabyte = 1 << 30
+	system := &Folder{Place: Place{Shared: true}}
+	for name, tt := range map[string]struct {
+		part Part
+		fits bool
+	}{
+		"data on the system disk": {part: Part{folder: system, Spare: 1}},
+		"the cluster's file":      {part: Part{folder: system}, fits: true},
+		"data on a stick":         {part: Part{folder: &Folder{}, Spare: 1}, fits: true},
+	} {
+		if err := tt.part.checkFree(5*gigabyte, 32*gigabyte); (err == nil) != tt.fits {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

@@ -43,7 +43,9 @@ func List(dir string) (out []api.Backup, err error) {
 			continue
 		}
 		if fi, err := e.Info(); err == nil && fi.Mode().IsRegular() {
-			out = append(out, api.Backup{File: filepath.Join(dir, e.Name()), At: at, Bytes: fi.Size(), Encrypted: encrypted, WithData: dataAmong(entries, e.Name())})
+			b := api.Backup{File: filepath.Join(dir, e.Name()), At: at, Bytes: fi.Size(), Encrypted: encrypted, WithData: dataAmong(entries, e.Name())}
+			b.DataBytes = DataBytes(b.File, b.WithData)
+			out = append(out, b)
 		}
 	}
 	slices.SortStableFunc(out, func(a, b api.Backup) int { return b.At.Compare(a.At) })

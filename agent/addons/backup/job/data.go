@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"relevo.dev/relevo/agent/addons/backup/archive"
 	"relevo.dev/relevo/agent/addons/backup/folder"
@@ -37,10 +36,30 @@ func (w Write) installed(ctx context.Context, known []api.Backup) (names, unprot
 	return names, all.Unprotected, err
 }
 
+// uncopied returns the services with data that no backup can have.
+func (w Write) uncopied(ctx context.Context) (titles []string) {
+	all, _ := w.Agent.Workloads(ctx) // [Write.installed] reports a master that does not answer.
+	for _, service := range all.Workloads {
+		if service.Uncopied {
+			titles = append(titles, service.Title)
+		}
+	}
+	slices.Sort(titles)
+	return titles
+}
+
+// wantsData reports whether the backup gets the data of applications. A person who asks for one gets the default even
+// while the schedule waits for the owner's answer.
+func (w Write) wantsData(own api.BackupWriter) bool {
+	requested := own.Request != nil && own.Request.Outcome == api.BackupRunning
+	waits := own.DataUndecided && w.Scheduled && !requested && !w.Config.Backup.ApplicationsSet
+	return w.Config.Backup.Applications && !waits
+}
+
 // addData writes the data of applications beside a backup, if that is asked for, and notes what it lacks. unknown is
 // why there may be others.
 func (w Write) addData(ctx context.Context, dir *folder.Folder, b *Written, names []string, unknown error) {
-	asked := w.Config.Backup.Applications
+	asked := b.WantsData
 	sortData(&b.Backup, names, func(name string) (bool, error) {
 		if !asked {
 			return false, nil
@@ -64,12 +83,12 @@ func sortData(b *api.Backup, names []string, has func(name string) (bool, error)
 			b.WithData = append(b.WithData, name)
 			continue
 		case err != nil && why == nil:
-			why = fmt.Errorf("%s: %w", name, err)
+			why = fmt.Errorf("%s: %w", api.AppPath(name), err)
 		}
 		b.WithoutData = append(b.WithoutData, name)
 	}
 	if len(b.WithoutData) > 0 {
-		b.Lacks = lacks(b.File, strings.Join(b.WithoutData, ", "), why)
+		b.Lacks = lacks(b.File, api.AppPaths(b.WithoutData), why)
 	}
 }
 
@@ -106,6 +125,7 @@ func (w Write) writeData(ctx context.Context, dir *folder.Folder, b *Written, na
 	}
 	file.Application = name
 	b.entry.Data = append(b.entry.Data, file)
+	b.DataBytes += file.Bytes
 	return nil
 }
 
@@ -131,6 +151,7 @@ func (f *File) CheckData(ctx context.Context, m archive.Manifest) (b api.Backup,
 		broken = broken || err != nil
 		return true, err
 	})
+	b.DataBytes = folder.DataBytes(f.Path, b.WithData)
 	if b.Lacks != "" && !broken {
 		b.Lacks += "; if this one was written so, put the files that were beside it into the same directory"
 	}

@@ -44,6 +44,9 @@ func (a *fakeAgent) writer(t *testing.T, apps api.Apps) Write {
 	mux := http.NewServeMux()
 	mux.HandleFunc(api.PathBackups, func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(a.list) })
 	mux.HandleFunc(api.PathApps, func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode(apps) })
+	mux.HandleFunc(api.PathWorkloads, func(w http.ResponseWriter, _ *http.Request) {
+		json.NewEncoder(w).Encode(api.Workloads{Workloads: []api.WorkloadStatus{{Title: "grafana", Uncopied: true}, {Title: "whoami"}}})
+	})
 	mux.HandleFunc(api.PathBackupNote, func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc(api.PathBackupRead, func(w http.ResponseWriter, r *http.Request) {
 		archive.Write(w, archive.Contents{At: a.now, Cluster: "home", ClusterID: a.list.ClusterID, Datastore: "kine", Applications: r.URL.Query()[api.ParamApp]}, strings.NewReader(""))
@@ -98,6 +101,33 @@ func TestWriteTellsWhatItLacks(t *testing.T) {
 		files, _ := filepath.Glob(w.Folder + "/relevo-*") // without the index
 		if err != nil || strings.Join(b.WithData, " ") != tt.with || len(files) != 1+len(b.WithData) || !strings.Contains(b.Lacks, tt.says) || (b.Lacks == "") != (tt.says == "") {
 			t.Errorf("%+v: wrote %+v as %v: %v", tt, b, files, err)
+		}
+	}
+}
+
+func TestBackupHasDataByDefault(t *testing.T) {
+	asked := &api.BackupRequest{Outcome: api.BackupRunning}
+	for name, tt := range map[string]struct {
+		own             api.BackupWriter
+		scheduled, want bool
+	}{
+		"by hand":                      {want: true},
+		"at night":                     {scheduled: true, want: true},
+		"an old schedule":              {own: api.BackupWriter{DataUndecided: true}, scheduled: true},
+		"by hand, beside that":         {own: api.BackupWriter{DataUndecided: true}, want: true},
+		"from the web UI, beside that": {own: api.BackupWriter{DataUndecided: true, Request: asked}, scheduled: true, want: true},
+	} {
+		agent := fakeAgent{list: api.Backups{Owner: "a", Writers: []api.BackupWriter{tt.own}}, now: time.Now()}
+		w := agent.writer(t, running("git"))
+		w.Config.Backup = config.BackupDefaults()
+		w.Scheduled = tt.scheduled
+		b, err := w.Run(t.Context())
+		listed, errList := folder.List(w.Folder)
+		if err := errors.Join(err, errList); err != nil {
+			t.Fatal(err)
+		}
+		if (len(b.WithData) == 1) != tt.want || (b.Size() > b.Bytes) != tt.want || listed[0].Size() != b.Size() || !slices.Equal(b.Uncopied, []string{"grafana"}) {
+			t.Errorf("%s: wrote %+v, and the directory has %+v", name, b, listed)
 		}
 	}
 }

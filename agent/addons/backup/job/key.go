@@ -17,7 +17,8 @@ import (
 )
 
 // KeyFile has the key that a host generates for backups on a disk that every user can read. It stays on the host:
-// root there can take a backup anyway, and the key must not be lost with the owner's only copy.
+// root there can take a backup anyway, and the key must not be lost with the owner's only copy. The candidates get it too,
+// see [RingFile].
 const KeyFile = "/etc/relevo/backup.key"
 
 // ReadKey returns the key in a file such as [KeyFile].
@@ -99,5 +100,5 @@ func (s sealing) warning(at folder.Place) string {
 	if s.key == "" {
 		return others + ", so others can read every secret of the cluster: type `sudo relevo backup key`; once you have stored that key, backups there are encrypted"
 	}
-	return others + ", so the backup is encrypted, to a key that only this host has: type `sudo relevo backup key`, and store it elsewhere"
+	return others + ", so the backup is encrypted, to a key that only the cluster has: type `sudo relevo backup key`, and store it elsewhere"
 }

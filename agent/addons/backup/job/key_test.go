@@ -31,7 +31,6 @@ func TestChooseSealing(t *testing.T) {
 		"the first":                    {want: sealing{key: public}},
 		"others were on another disk":  {own: api.BackupWriter{Unencrypted: []string{"/media/usb2"}}, want: sealing{key: public}},
 		"an existing schedule":         {own: api.BackupWriter{Unencrypted: monday}, want: sealing{waits: true}},
-		"release 8 tells of one":       {own: api.BackupWriter{Newest: &api.Backup{File: "/media/usb/a.tar.gz"}}, want: sealing{waits: true}},
 		"a person beside it":           {own: api.BackupWriter{Unencrypted: monday}, attended: true, want: sealing{key: public, waits: true}},
 		"its owner has the key":        {own: api.BackupWriter{Unencrypted: monday, StoredKey: public}, want: sealing{key: public, stored: true}},
 		"the key was replaced by hand": {own: api.BackupWriter{Unencrypted: monday, StoredKey: "age1other"}, want: sealing{key: public}},

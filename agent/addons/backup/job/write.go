@@ -45,6 +45,7 @@ type Written struct {
 	Pruned   []string `json:"pruned,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
 
+	WantsData   bool `json:"-"` // it is meant to have the data of applications
 	KeyUnstored bool `json:"-"` // the owner has yet to store the generated key
 	KeyAwaited  bool `json:"-"` // until then the nightly backups on this disk are not encrypted
 
@@ -88,10 +89,6 @@ func (w Write) open(all api.Backups) (*folder.Folder, error) {
 func (w Write) ownWriter(all api.Backups) (own api.BackupWriter) {
 	if i := slices.IndexFunc(all.Writers, func(x api.BackupWriter) bool { return x.Node == w.Config.Node }); i >= 0 {
 		own = all.Writers[i]
-	}
-	// An agent of release 8, which runs until an upgrade has ended, lists no directories.
-	if b := own.Newest; b != nil && !b.Encrypted && own.Unencrypted == nil {
-		own.Unencrypted = []string{filepath.Dir(b.File)}
 	}
 	return own
 }
@@ -148,7 +145,9 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 		return out, fmt.Errorf("write a backup: %w", err)
 	}
 	if seal.key != "" {
-		conf := *w.Config // the caller's may be saved
+		// The data of applications may take hours, and the first file has to outlive this host before that.
+		_ = Note(ctx, w.Agent, w.By, api.BackupNote{NewKey: true}) // The last note has the same effect.
+		conf := *w.Config                                          // the caller's may be saved
 		conf.Backup.Recipients = []string{seal.key}
 		w.Config = &conf
 	}
@@ -200,6 +199,8 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 	if len(unprotected) > 0 {
 		out.Unprotected = api.SomeOf(unprotected)
 	}
+	out.Uncopied = w.uncopied(ctx)
+	out.WantsData = w.wantsData(own)
 	w.addData(ctx, dir, &out, applications, unknown)
 	out.entry.Started = out.Started()
 	out.entry.Failed = !out.Good()

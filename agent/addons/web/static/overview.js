@@ -1,7 +1,7 @@
 // The first view answers two questions: is all well, and where are my services?
 
 import {h} from './dom.js';
-import {t, number, ago, age, apart, moment, some} from './words.js';
+import {t, number, ago, age, apart, list, moment, some} from './words.js';
 import {known, stale} from './cluster.js';
 import {badge, copyable, details, recordTitle} from './parts.js';
 import {action} from './actions.js';
@@ -91,10 +91,11 @@ function writer(w) {
   const proof = w.missing ? t('backup.missing', w) : w.started ? t('backup.started', {ago: ago(w.started.at)}) : t('backup.unstarted');
   const lacking = newest?.applications_without_data?.map(recordTitle) ?? [];
   return h('li', h('p.large', newest ? ago(newest.at) : '–'),
-    h('p.quiet', newest ? t('backup.where', {node: w.node, size: number(newest.bytes / 1e6)}) : t('backup.never', w), ' ', (newest || w.missing) && proof),
-    lacking.length > 0 && h('p.note.warning', t('backup.without', {names: some(lacking)})),
+    h('p.quiet', newest ? t('backup.where', {node: w.node, size: number((newest.bytes + (newest.data_bytes ?? 0)) / 1e6)}) : t('backup.never', w), ' ', (newest || w.missing) && proof),
+    Object.entries({without: lacking, unprotected: newest?.services_with_unprotected_data ?? []}).map(([why, names]) =>
+      names.length > 0 && h('p.note.warning', t(`backup.${why}`, {names: list(names.map(apart))}))),
     w.running ? h('p', {role: 'status'}, t('backup.running'))
-      : w.folder && !w.missing && h('div.row', action('backup', w.node), lacking.length > 0 && !w.applications && action('backup-data', w.node)));
+      : w.folder && !w.missing && h('div.row', action('backup', w.node), (w.data_undecided || lacking.length > 0) && !w.applications && action('backup-data', w.node)));
 }
 
 const backupCard = ({backups = []}) => h('section.card', h('h2', t('backup')),

@@ -162,6 +162,8 @@ func (w workload) describe() Service {
 			Kind:      w.Kind,
 			Desired:   w.Spec.Replicas,
 		}}
+	hasUncopied := func(pod Pod) bool { return w.whyUncopied(pod) != "" }
+	s.Uncopied = hasUncopied(Pod{Spec: w.Spec.Template.Spec}) || slices.ContainsFunc(w.pods, hasUncopied)
 	wanted := s.Desired > 0
 	if view := w.record; view != nil {
 		s.App = view.Record.Name

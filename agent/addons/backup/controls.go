@@ -1,0 +1,5 @@
+//go:build !mutants
+
+package backup
+
+const offKeySharing = false
