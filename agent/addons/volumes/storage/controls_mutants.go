@@ -8,7 +8,7 @@ import (
 
 var offUsedCopy, offLateStart, offHostEvidence, offReturn, offTargetCheck, offYield, offRevoke, offSettle, offMoveLimit, offVouching, offEarlierCopy bool
 
-var offLastCopy, offDrainCheck, offBudget bool
+var offLastCopy, offDrainCheck, offBudget, offShownCopy bool
 
 // SwitchOff disables one safety step of automatic failover, so that a test can prove that the simulation notices its
 // absence. protections.go describes them, and "" enables all again.
@@ -25,6 +25,7 @@ func SwitchOff(step string) {
 	offLastCopy = step == "last copy"
 	offDrainCheck = step == "drain check"
 	offBudget = step == "budget"
+	offShownCopy = step == "shown copy"
 	offRevoke = step == plan.Revoke
 	offSettle = step == plan.Settle
 }

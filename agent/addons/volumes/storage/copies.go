@@ -325,7 +325,7 @@ var errNoAnswer = errors.New("does not answer")
 func (t *Task) noteShrunk(place plan.Place, copyFacts steps.Facts, at time.Time) {
 	hasLastCopy := t.Record.Copy != nil && t.Record.Copy.Place == place && copyFacts.Newest != nil
 	if t.Record.Shrunk == nil && hasLastCopy {
-		t.Record.Shrunk = &plan.Shrunk{At: at, Before: fmt.Sprint(place.Host, "/", newestCopyNumber(copyFacts))}
+		t.Record.Shrunk = &plan.Shrunk{At: at, Before: fmt.Sprint(place.Host, "/", copyFacts.NewestNumber())}
 	}
 }
 

@@ -56,6 +56,8 @@ type Draft struct {
 	onward     plan.Place      // see [plan.Work.Onward]
 	notice     string          // a warning that the record keeps, since nobody reads the plan of an automatic request
 	assigned   plan.Assignment // the second host, if this request has chosen one
+	subjects   []string        // see [Draft.ActsOn]
+	choice     string          // the copy that a restore takes
 	cancels    bool            // it ends the work that is under way
 }
 
@@ -76,6 +78,19 @@ func (d *Draft) Warn(warnings ...string) {
 			d.Plan.Warnings = append(d.Plan.Warnings, text)
 		}
 	}
+}
+
+// ActsOn makes something part of what the operator confirms: the request is refused if that has changed by then.
+func (d *Draft) ActsOn(subject string) { d.subjects = append(d.subjects, subject) }
+
+// choiceMark separates the checksum in a digest from the copy that the plan has chosen. Clients only return the digest,
+// so each of them gets the copy that it has shown, also when there is a newer one by then.
+const choiceMark = "@"
+
+// confirmedChoice returns the copy that the confirmed plan has chosen, or "".
+func (r Request) confirmedChoice() string {
+	_, choice, _ := strings.Cut(r.Digest, choiceMark)
+	return choice
 }
 
 // Refused reports whether the plan has a reason why the request cannot be carried out.
@@ -220,12 +235,23 @@ func (d *Draft) summarise() {
 			d.Plan.Steps = d.operation().Steps
 		}
 	}
-	text, _ := json.Marshal([]any{ // Plain data cannot fail.
+	agreed := []any{
 		d.Request.Verb, d.Request.App, release.Sum, d.Plan.Board, d.Plan.CopyBoard,
 		d.Plan.Makes, d.Plan.ByHand, d.Plan.Goes, d.Plan.Steps, d.Plan.Moves,
-	})
+	}
+	if offShownCopy {
+		d.subjects = nil
+		d.choice = ""
+	}
+	for _, subject := range d.subjects {
+		agreed = append(agreed, subject)
+	}
+	text, _ := json.Marshal(agreed) // Plain data cannot fail.
 	sum := sha256.Sum256(text)
 	d.Plan.Digest = hex.EncodeToString(sum[:8])
+	if d.choice != "" {
+		d.Plan.Digest += choiceMark + d.choice
+	}
 }
 
 // Admit makes the checks that all requests share, applies --every to the record, and reports whether planning should

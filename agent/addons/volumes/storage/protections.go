@@ -17,5 +17,6 @@ const (
 	offLastCopy     = false // a departure goes on without its last copy if the primary has gone
 	offDrainCheck   = false // a cordon alone moves a volume
 	offBudget       = false // a departure ends pods that a disruption budget holds
+	offShownCopy    = false // a confirmed restore takes the copy that is the newest by then
 	offEarlierCopy  = false // the last copy of a deleted claim is replaced or expires, although its successor runs empty
 )

@@ -43,7 +43,7 @@ func (d *Draft) PlanRestore(ctx context.Context) (err error) {
 }
 
 // planFromCopy chooses the copy to restore: the one named by --copy, else the last before the data was emptied, else
-// the newest. The plan lists all others, since the newest may have the damage already.
+// the newest. The plan lists all others, since the newest may have the damage already. A confirmed plan keeps its choice.
 func (d *Draft) planFromCopy(ctx context.Context) error {
 	look := steps.Args{ListRestorePoints: true, SplitAt: d.Record.SplitAt}
 	name := d.Request.App.Copy
@@ -54,16 +54,20 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 		name = shrunk.Before
 		d.Warn(name + " is the last copy from before the data was emptied")
 	}
-	_, numberText, _ := strings.Cut(name, "/")
-	look.Number, _ = strconv.Atoi(numberText) // The name is HOST/NUMBER for a copy. Set-aside data has no number, and gives 0.
+	wanted := cmp.Or(d.Request.App.Copy, d.Request.confirmedChoice(), name)
+	_, onHost, _ := strings.Cut(wanted, "/")
+	look.Number, _ = strconv.Atoi(onHost) // The name is HOST/NUMBER for a copy. Set-aside data has no number, and gives 0.
+	if steps.IsInherited(onHost) {
+		look.Aside = onHost
+	}
 	hosts, err := d.Survey(ctx, d.Record, look)
 	if err != nil {
 		return err
 	}
 	points := d.Record.RestorePoints(hosts)
 	chosen, found := d.Record.NewestCopy(hosts)
-	if name != "" {
-		i := slices.IndexFunc(points, func(p plan.RestorePoint) bool { return strings.EqualFold(p.Name(), name) })
+	if wanted != "" {
+		i := slices.IndexFunc(points, func(p plan.RestorePoint) bool { return strings.EqualFold(p.Name(), wanted) })
 		found = i >= 0
 		if found {
 			chosen = points[i]
@@ -87,8 +91,10 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 		fallback = d.Record.ChooseEquippedHost(hosts)
 	}
 	switch {
-	case !found && name != "":
-		d.Refuse("no reachable host has the copy %.70q; %s", name, advice)
+	case !found && wanted != "" && d.Request.Digest != "": // The refusal comes without the list.
+		d.Refuse("no reachable host has the copy %.70q any more: %s lists the others", wanted, RestoreCommand(d.Record.Name, "--dry-run"))
+	case !found && wanted != "":
+		d.Refuse("no reachable host has the copy %.70q; %s", wanted, advice)
 	case name == "" && lastCopy != nil && diskFailed(d.Hosts, lastCopy.Place.Host):
 		d.Refuse("the disk of %s, which has the newest copy, has failed: %s", lastCopy.Place.Host, advice)
 	case name == "" && lastCopy != nil && !d.Hosts.Alive(lastCopy.Place.Host):
@@ -152,6 +158,7 @@ func (d *Draft) planRestorePoint(point plan.RestorePoint) {
 	d.Target = point.Location.Place
 	d.source.Number = point.Number
 	d.source.Aside = point.Aside
+	d.ActsOn(point.Content())
 	if !point.WasSetAside() {
 		d.RestoresFrom = point.At
 	}
@@ -161,6 +168,10 @@ func (d *Draft) planRestorePoint(point plan.RestorePoint) {
 	}
 	age := api.Age(d.Hosts.Now().Sub(point.At))
 	from := fmt.Sprintf("a copy that is %v old", age)
+	if point.Number != 0 {
+		d.choice = point.Name()
+		from += " (" + point.Name() + ")"
+	}
 	if point.WasSetAside() {
 		from = fmt.Sprintf("the data that was put aside %v ago", age)
 	}
@@ -175,21 +186,13 @@ func (d *Draft) planRestorePoint(point plan.RestorePoint) {
 	switch {
 	case point.WasSetAside() || point.Size <= point.Location.Room:
 		// It fits, or is only renamed.
-	case steps.IsInherited(point.Aside), point.Number != 0 && point.Number != newestCopyNumber(point.Location.Facts):
+	case steps.IsInherited(point.Aside), point.Number != 0 && point.Number != point.Location.NewestNumber():
 		// Without room for a duplicate, the copy itself has to become the data. Only the newest can; 0 also names it.
 		d.Refuse("the disk of %s has no room for the %d MB of that copy: free some", d.Target.Host, point.Size>>20+1)
 	default:
 		hasOlderCopies := len(point.Location.Copies) > 1
 		d.planInPlace(point.Location, hasOlderCopies, RestoreCommand(d.Record.Name, flagInPlace))
 	}
-}
-
-// newestCopyNumber returns the highest number among a host's copies, or 0.
-func newestCopyNumber(facts steps.Facts) (last int) {
-	for n := range facts.Copies {
-		last = max(last, n)
-	}
-	return last
 }
 
 // planInPlace plans to turn a host's newest copy into the live data without duplicating it, to save disk space. Doing

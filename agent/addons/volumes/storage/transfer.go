@@ -147,7 +147,7 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	copied.Epoch = t.stored.stamp.Epoch
 	copied.Serial = t.stored.stamp.Serial
 	copied.Version = record.Release.Info.Version
-	// A host that stands by gets copies so often that each may replace the one before.
+	// A host that stands by gets copies so often that most are thinned out later.
 	copied.Transient = record.StandsBy() && !record.CopiesForWork()
 	// Staging prepares a duplicate of the copy, which can become the live data at once.
 	commitArgs := steps.Args{
@@ -155,7 +155,7 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 		Copy:             copied,
 		StageForMove:     record.CopiesForWork() && record.Work.Verb == api.VerbAppMove,
 		StageForFailover: record.StandsBy() && to.Host != record.Primary.Host,
-		KeepPrevious:     record.Copy != nil && record.DeletedSince(record.Copy.At) && !offEarlierCopy,
+		KeepPrevious:     record.Copy != nil && ((record.DeletedSince(record.Copy.At) && !offEarlierCopy) || record.EmptiedSince(record.Copy.At)),
 	}
 	if !offEarlierCopy {
 		commitArgs.Until = record.EarlierUntil()

@@ -91,7 +91,8 @@ export function planned(title, request, then) {
   const again = () => planned(title, request, then);
   order(title, trial, plan => {
     then(plan, (more, next) => order(title, {...request, ...more}, next, again), again);
-    if (step !== working) withdrawIf(() => ask('do', trial).then(now => essence(now) !== essence(plan), error => error.status < 500), title, again);
+    const same = {...trial, digest: plan.app?.digest}; // With its digest a restore keeps the copy that it has shown.
+    if (step !== working) withdrawIf(() => ask('do', same).then(now => essence(now) !== essence(plan), error => error.status < 500), title, again);
   });
 }
 

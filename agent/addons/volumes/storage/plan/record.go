@@ -147,6 +147,9 @@ type Shrunk struct {
 	Before string    `json:"before"` // the name of the earlier copy
 }
 
+// EmptiedSince reports whether the data was found emptied after a time, and the owner has not decided on that.
+func (r *Record) EmptiedSince(at time.Time) bool { return r.Shrunk != nil && r.Shrunk.At.After(at) }
+
 // Step returns the current step: the first that is not done.
 func (w *Work) Step() string { return w.Steps[w.Done] }
 

@@ -22,6 +22,14 @@ func (p RestorePoint) Name() string {
 	return p.Location.Host + "/" + cmp.Or(p.Aside, strconv.Itoa(p.Number))
 }
 
+// Content returns what tells the point from other data that has had its name, as on a host with a new disk.
+func (p RestorePoint) Content() string {
+	if p.WasSetAside() { // It has no checksum.
+		return p.Name() + " " + p.At.UTC().String()
+	}
+	return p.Location.Host + " " + p.Sum
+}
+
 // WasSetAside reports whether the data was in use once, and is no copy.
 func (p RestorePoint) WasSetAside() bool { return p.Aside != "" && !steps.IsInherited(p.Aside) }
 
@@ -55,16 +63,18 @@ func (r *Record) NewestCopy(hosts []HostInfo) (best RestorePoint, found bool) {
 	}
 	for i := range hosts {
 		host := &hosts[i]
-		newest := hosts[i].Newest
+		newest := host.Newest
+		number := host.NewestNumber()
 		for _, stale := range r.Stale {
 			if stale.Place.Host == host.Host && stale.EqualCopy != nil && host.HasData { // The data left behind by a move counts as a copy.
 				newest = stale.EqualCopy
+				number = 0 // It gets one when it is retired.
 			}
 		}
 		if newest == nil {
 			continue
 		}
-		point := RestorePoint{Location: host, Copy: *newest}
+		point := RestorePoint{Location: host, Number: number, Copy: *newest}
 		// Epoch and Serial are the major and minor number of the record's revision when the copy was made.
 		byRevision := 0
 		if point.Serial != 0 && best.Serial != 0 { // Older releases have stored no revision.

@@ -211,7 +211,7 @@ func TestFrequentCopiesAreThinned(t *testing.T) {
 			o.write()
 			o.pass(time.Minute)
 		}
-		if added := len(o.machine("n3").glob("copies/*")) - before; added != 2 || o.steps[steps.Keep] < kept+129 {
+		if added := len(o.machine("n3").glob("copies/*")) - before; added < 28 || added > 33 || o.steps[steps.Keep] < kept+129 {
 			o.violate("%d copies have left %d more generations", o.steps[steps.Keep]-kept, added)
 		}
 		o.must("app copy notes --auto-failover=false")

@@ -152,7 +152,7 @@ func TestDeletingTheReleasedVolumeEndsTheWarning(t *testing.T) {
 	})
 }
 
-// losesEarlierHost has the host with the earlier data die, after frequent copies that would have replaced the last one.
+// losesEarlierHost has the host with the earlier data die, after frequent copies that would have thinned the last one out.
 func losesEarlierHost(o *operator) {
 	o.useNamespace()
 	o.provision("db", "n2")
@@ -163,7 +163,10 @@ func losesEarlierHost(o *operator) {
 	}
 	earlier := o.written
 	o.reinstall("n2", time.Minute)
-	o.pass(3 * time.Minute)
+	for range 4 {
+		o.write()
+		o.pass(11 * time.Minute)
+	}
 	o.set(o.machine("n2"), poweredOff)
 	o.pass(3 * time.Minute)
 	o.startsOn("n3")

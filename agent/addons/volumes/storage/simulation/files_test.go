@@ -3,6 +3,8 @@ package simulation
 import (
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 )
 
 func (h *machine) path(rest string) string { return filepath.Join(h.root, h.app, rest) }
@@ -20,14 +22,21 @@ func readLog(dir string) string {
 	return string(text)
 }
 
-// countCopies runs twice for every step, so it saves the system calls of a glob.
-func (h *machine) countCopies() (n int) {
+// listCopies returns the numbers of the finished generations, in ascending order. It runs twice for most steps, so it
+// saves the system calls of a glob.
+func (h *machine) listCopies() (numbers []int) {
 	dir := h.path("copies")
+	has := func(path string) bool {
+		_, err := os.Lstat(dir + "/" + path)
+		return err == nil
+	}
 	entries, _ := os.ReadDir(dir)
 	for _, entry := range entries {
-		if _, err := os.Lstat(dir + "/" + entry.Name() + "/copy.json"); err == nil {
-			n++
+		name := entry.Name()
+		if number, err := strconv.Atoi(name); err == nil && has(name+"/copy.json") && (has(name+"/data") || has(name+"/undo")) {
+			numbers = append(numbers, number)
 		}
 	}
-	return n
+	slices.Sort(numbers)
+	return numbers
 }

@@ -8,6 +8,7 @@ import (
 
 	"relevo.dev/relevo/agent/addons/volumes/hostfence"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/addons/volumes/volumes"
 )
 
@@ -28,6 +29,26 @@ func TestNegativeControlOfEarlierCopy(t *testing.T) {
 	storage.SwitchOff("earlier copy")
 	if got := simulate(t, 0, "", losesEarlierHost); !strings.HasPrefix(got, "OLD COPY") {
 		t.Errorf("want the last copy of the deleted claim to be lost, got %q", got)
+	}
+}
+
+func TestNegativeControlsOfRestore(t *testing.T) {
+	defer storage.SwitchOff("")
+	defer steps.SwitchOff("")
+	for _, control := range []struct {
+		protection string
+		script     func(*operator)
+		want       string
+	}{
+		{"shown copy", confirmsLate, "NOT AS SHOWN"},
+		{"offers", choosesSlowly, "OFFER GONE"},
+		{"recent copies", noticesLate, "WORK LOST"},
+	} {
+		storage.SwitchOff(control.protection)
+		steps.SwitchOff(control.protection)
+		if got := simulateFailover(t, 0, control.script); !strings.HasPrefix(got, control.want) {
+			t.Errorf("without the %s, want %s, got %q", control.protection, control.want, got)
+		}
 	}
 }
 

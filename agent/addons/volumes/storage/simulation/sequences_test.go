@@ -97,6 +97,7 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 	flags.StringVar(&r.App.On, "to", "", "")
 	flags.StringVar(&r.App.CopyOn, "copy-on", "", "")
 	flags.StringVar(&r.App.Copy, "copy", "", "")
+	flags.StringVar(&r.Digest, "digest", "", "") // as a client that has shown the plan
 	flags.BoolVar(&r.App.Purge, "purge", false, "")
 	flags.BoolVar(&r.DryRun, "dry-run", false, "")
 	flags.BoolVar(&r.App.AcceptEmpty, "accept-empty", false, "")
@@ -122,6 +123,7 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 	synctest.Wait()
 	o.tell("%s: %v", line, err)
 	if err == nil && !r.DryRun {
+		o.choseCopy = r.App.Copy+r.Digest != "" || o.record().Shrunk != nil
 		o.mayDelete = slices.ContainsFunc(p.Goes, func(what string) bool { return strings.Contains(what, "older copies") })
 	}
 	return p, err

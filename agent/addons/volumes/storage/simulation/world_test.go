@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -158,13 +157,15 @@ type world struct {
 	replaced  []string          // logs that a restore or a return has replaced; they must stay on some disk
 	activated map[string]string // by host, the log that an operator's order has put in place
 	copies    map[string]string // the log of each generation, by its name
+	copiesOf  map[string]string // by host, the record to which those belong
+	choseCopy bool              // the last order may take another copy than the newest
 	mayDelete bool              // the last plan has said that older copies go
 	story     []string
 	violation string
 }
 
 func newWorld(t *testing.T, fault string) *world {
-	w := &world{t: t, name: appName, fault: fault, offers: map[string]chan net.Conn{}, steps: map[string]int{}, activated: map[string]string{}, copies: map[string]string{}}
+	w := &world{t: t, name: appName, fault: fault, offers: map[string]chan net.Conn{}, steps: map[string]int{}, activated: map[string]string{}, copies: map[string]string{}, copiesOf: map[string]string{}}
 	w.datastore = datastore{OtherLabels: map[string]string{}, Labelled: map[string]bool{}, Off: map[string]bool{},
 		Objects: map[string]document{"/api/v1/namespaces/kube-system": `{"metadata": {"uid": "cluster"}}`}}
 	for _, name := range []string{"n1", "n2", "n3", "n4"} {
@@ -387,7 +388,10 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 	if name == steps.Give {
 		args.Pods = nil // They have no processes, and write only while no step runs.
 	}
-	before := h.countCopies()
+	var before []int
+	if name != steps.Look { // It is frequent, and only reads.
+		before = h.listCopies()
+	}
 	text, _ := json.Marshal(args)
 	got, err := host.Steps()[name].Do(ctx, text, new(step.Report))
 	w.mu.Lock()
@@ -399,7 +403,9 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 	if err != nil {
 		return err
 	}
-	w.checkStep(h, name, args, before)
+	if name != steps.Look {
+		w.checkStep(h, name, args, before)
+	}
 	if name == steps.Load && w.fault == noNeighbours {
 		got = map[string]steps.State{args.Name: got.(map[string]steps.State)[args.Name]}
 	}
@@ -407,15 +413,13 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 }
 
 // checkStep checks what a step has done to the copies of a host.
-func (w *world) checkStep(h *machine, name string, args steps.Args, before int) {
-	if before > 0 && h.countCopies() < before && name != steps.Purge && !(name == steps.Activate && (w.mayDelete || before == 1)) { // The only copy may become the data.
+func (w *world) checkStep(h *machine, name string, args steps.Args, before []int) {
+	after := h.listCopies()
+	thins := name == steps.Keep && len(before) > 0 && slices.Contains(after, before[0])
+	if len(after) < len(before) && !thins && name != steps.Purge && !(name == steps.Activate && (w.mayDelete || len(before) == 1)) { // The only copy may become the data.
 		w.violate("COPIES DELETED by %s on %s", name, h.name)
 	}
-	if name == steps.Keep || name == steps.Retire {
-		for _, dir := range h.glob("copies/*/data") {
-			w.copies[h.name+"/"+filepath.Base(filepath.Dir(dir))] = readLog(dir)
-		}
-	}
+	w.checkNames(h, name)
 	if name == steps.Recall {
 		w.noteRecall(h, args.Claims)
 	}
@@ -437,7 +441,7 @@ func (w *world) checkStep(h *machine, name string, args steps.Args, before int) 
 	switch want := w.copies[fmt.Sprint(h.name, "/", args.Number)]; {
 	case args.Number != 0 && log != want:
 		w.violate("WRONG COPY: %q in place of %q", log, want)
-	case args.Number == 0 && args.Aside == "" && !strings.HasPrefix(log, w.copied):
+	case (args.Number == 0 || !w.choseCopy) && args.Aside == "" && !strings.HasPrefix(log, w.copied):
 		w.violate("OLD COPY: %q, although %q was copied", log, w.copied)
 	}
 	w.copied = ""

@@ -137,8 +137,9 @@ func (t *task) activate(ctx context.Context) (any, error) {
 		return nil, err
 	}
 	if sourceDir := filepath.Dir(dir); sourceDir != t.dir {
-		// For lack of room, a stored copy's own files (copies/N/data) have become the data. Delete the rest of copies/N.
-		return copied, generation{dir: sourceDir}.remove()
+		// For lack of room, a stored copy's own files (copies/N/data) have become the data. Its description stays, so that
+		// no later copy gets its number.
+		return copied, os.RemoveAll(filepath.Join(sourceDir, stampsFile))
 	}
 	return copied, t.unstage()
 }
@@ -164,7 +165,7 @@ func (t *task) prepareAside(ctx context.Context) (string, Copy, error) {
 // args.InPlace.
 func (t *task) prepareGeneration(ctx context.Context) (string, Copy, error) {
 	copies := t.readHistory()
-	if gen := copies.newest(); gen != nil && t.args.Number == newestGeneration && t.isStaged(ctx, *gen) {
+	if gen, err := copies.find(t.args.Number); err == nil && gen == copies.newest() && t.isStaged(ctx, *gen) {
 		// The duplicate was made ahead of a move or failover. Date it by when it last equalled the live data, since
 		// only later writes are lost.
 		gen.At = t.confirmedAt(gen.Copy)

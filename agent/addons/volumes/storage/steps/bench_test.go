@@ -5,6 +5,8 @@ package steps
 import (
 	"database/sql"
 	"fmt"
+	"math/rand/v2"
+	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -67,4 +69,36 @@ func TestBenchCopyManyFiles(t *testing.T) {
 	p.measureCopy("the first copy of 500,000 files", written)
 	p.sh(p.on, "cd data; for i in $(seq 100); do echo changed >$i/aaa; done")
 	p.measureCopy("100 of them changed", written)
+}
+
+// TestBenchCopyEveryMinute measures what three hours of copies write to the card of a host that stands by.
+func TestBenchCopyEveryMinute(t *testing.T) {
+	for _, pages := range []int{1, 200} {
+		p, written := newMeteredPair(t)
+		content := make([]byte, 20<<20)
+		random := rand.NewChaCha8([32]byte{})
+		random.Read(content)
+		db := p.on.Root + "/a/data/db"
+		ok(t, os.WriteFile(db, content, 0o600))
+		f, err := os.OpenFile(db, os.O_WRONLY, 0)
+		ok(t, err)
+		defer f.Close()
+		var before int64
+		for minute := range 240 {
+			if minute == 60 { // By now each copy also thins the history.
+				before = written()
+			}
+			for range pages {
+				random.Read(content[:4096])
+				_, err := f.WriteAt(content[:4096], int64(random.Uint64()%5120)*4096)
+				ok(t, err)
+			}
+			ticket, c, err := p.fetch()
+			ok(t, err)
+			c.At, c.Transient = time.Unix(int64(60*minute), 0), true
+			ok(t, p.do(p.second, Keep, Args{Ticket: ticket, Copy: &c, StageForFailover: true}, nil))
+			written() // A card is flushed before the next minute.
+		}
+		t.Logf("%d changed pages a minute: %d kB written for each copy", pages, (written()-before)/180/1000)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sort"
 	"strconv"
 	"time"
 
@@ -37,6 +38,9 @@ type generationInfo struct {
 	Shape    uint64 `json:"shape,omitempty"`     // of its files when it was made; 0 = unknown
 	Ticket   string `json:"ticket,omitempty"`    // of the transfer that made it; older releases note none
 	UndoSize int64  `json:"undo_size,omitempty"` // once a later generation has its files
+	// Base is the generation to which its undo log applies, once it has absorbed those in between; 0 = the next number.
+	Base      int  `json:"base,omitempty"`
+	Redundant bool `json:"redundant,omitempty"` // its undo log has absorbed others since it was last compacted
 }
 
 // generation is one numbered copy in a host's history. It has either its files, or an undo log that leads to them from
@@ -46,7 +50,11 @@ type generation struct {
 	number   int
 	dir      string
 	hasFiles bool // it has its files, and not an undo log
+	offered  bool // see [task.markOffered]
 }
+
+// base returns the number of the generation to which the undo log applies.
+func (g generation) base() int { return max(g.Base, g.number+1) }
 
 // path returns the path of an entry in the generation's directory.
 func (g generation) path(name string) string { return filepath.Join(g.dir, name) }
@@ -84,41 +92,60 @@ func (g *generation) measureAndMarkAltered(ctx context.Context) (mirror.Summary,
 	return summary, err
 }
 
-// history is the content of copies/. What is neither in usable nor unfinished is left alone.
+// history is the content of copies/. What none of its fields has is left alone.
 type history struct {
 	dir        string
 	usable     []generation // the oldest first
+	absorbed   []absorption // for each keeper, the oldest first
 	unfinished *generation  // the last one, if its transfer has not ended
 	nextNumber int          // the number for a generation that continues no other
 }
 
-// readHistory scans the workload's generations, the numbered directories in copies/. Each holds either full files or
-// an undo log, which rebuilds it from the next higher number. A generation is usable if it has full files, or an
-// unbroken chain of undo logs leads to it from full files. The newest is unfinished if it lacks its copyFile.
-func (t *task) readHistory() history {
-	copies := history{dir: filepath.Join(t.dir, "copies"), nextNumber: 1}
-	oldestRestorable := 0 // among the generations scanned so far
-	for _, n := range slices.Backward(generationNumbers(copies.dir)) {
+// readHistory scans the workload's generations.
+func (t *task) readHistory() history { return readHistory(filepath.Join(t.dir, "copies")) }
+
+// readHistory scans the numbered directories in dir. Each holds either full files or an undo log, which rebuilds it
+// from a higher number. A generation is usable if it has full files, or an unbroken chain of undo logs leads to it from
+// full files. The newest is unfinished if it lacks its copyFile.
+func readHistory(dir string) history {
+	copies := history{dir: dir, nextNumber: 1}
+	var chain []generation // those that can be restored, the newest first
+	described := map[int]bool{}
+	following := 0 // the number of the last one with content
+	for _, n := range slices.Backward(generationNumbers(dir)) {
 		gen := copies.at(n)
 		gen.hasFiles = exists(gen.dataDir())
-		if !gen.hasFiles && !exists(gen.path(undoDir)) { // An interrupted step has left it without content.
+		err := readJSON(gen.path(copyFile), &gen.generationInfo)
+		if !gen.hasFiles && !exists(gen.path(undoDir)) {
+			if err == nil { // Its files have become the data. Otherwise an interrupted step has left it without content.
+				copies.nextNumber = max(copies.nextNumber, n+1)
+			}
 			continue
 		}
 		isNewest := copies.nextNumber == 1 // The scan starts at the newest, and any find raises nextNumber.
 		copies.nextNumber = max(copies.nextNumber, n+1)
-		chainBroken := !gen.hasFiles && oldestRestorable != n+1
-		if chainBroken {
-			copies.nextNumber = max(copies.nextNumber, n+2) // Skip n+1, or this log would be applied to unrelated files.
+		base := slices.IndexFunc(chain, gen.leadsTo)
+		// One with an unreadable description is not offered, but still links the chain.
+		if err != nil && len(chain) > 0 && chain[len(chain)-1].number == following {
+			base = len(chain) - 1
+		}
+		following = n
+		if base < 0 && !gen.hasFiles {
+			// Skip that number, or this log would be applied to unrelated files.
+			copies.nextNumber = max(copies.nextNumber, gen.base()+1)
 			continue
 		}
-		oldestRestorable = n
-		err := readJSON(gen.path(copyFile), &gen.generationInfo)
+		for !gen.hasFiles && len(chain) > base+1 {
+			copies.absorbed = append(copies.absorbed, absorption{keeper: gen, gone: chain[len(chain)-1]})
+			chain = chain[:len(chain)-1]
+		}
+		chain = append(chain, gen)
+		described[n] = err == nil
 		if isNewest && errors.Is(err, fs.ErrNotExist) {
 			copies.unfinished = &gen
-		} else if err == nil { // One with an unreadable description is not offered, but still links the chain.
-			copies.usable = append(copies.usable, gen)
 		}
 	}
+	copies.usable = slices.DeleteFunc(chain, func(gen generation) bool { return !described[gen.number] })
 	slices.Reverse(copies.usable)
 	return copies
 }
@@ -202,12 +229,12 @@ func (h *history) begin() error {
 
 // rollBack abandons an interrupted transfer. A transfer moves the files of the previous generation (the parent) into
 // h.unfinished, and logs each change to them in the parent's undo log. rollBack applies that log, moves the files back,
-// and deletes h.unfinished. A complete transfer that had already begun to replace its parent is finished instead.
+// and deletes h.unfinished.
 func (h *history) rollBack(ctx context.Context) error {
-	if err := h.merge(ctx); err != nil {
+	if err := h.finishThinning(); err != nil {
 		return err
 	}
-	if h.unfinished == nil { // No transfer was interrupted, or merge has just finished it.
+	if h.unfinished == nil { // No transfer was interrupted, or it has just been finished.
 		return nil
 	}
 	gen := h.unfinished
@@ -239,9 +266,18 @@ func (h *history) rollBack(ctx context.Context) error {
 // restore writes the files of a generation into a new directory: it copies the next generation that has files, and
 // applies the undo logs between the two.
 func (h *history) restore(ctx context.Context, gen generation, to string) error {
+	if err := h.finishAbsorbing(); err != nil {
+		return err
+	}
 	var undos []string
-	for ; !exists(gen.dataDir()) && gen.number < h.nextNumber; gen = h.at(gen.number + 1) {
-		undos = append(undos, gen.path(undoDir))
+	numbers := generationNumbers(h.dir)
+	for _, n := range numbers[sort.SearchInts(numbers, gen.number):] {
+		if gen = h.at(n); exists(gen.dataDir()) {
+			break
+		}
+		if exists(gen.path(undoDir)) {
+			undos = append(undos, gen.path(undoDir))
+		}
 	}
 	slices.Reverse(undos) // Each log leads one generation back, so the newest is applied first.
 	return mirror.Restore(ctx, to, gen.dataDir(), undos...)

@@ -41,10 +41,13 @@ func (t *task) listInherited(ctx context.Context, asides map[string]Copy) {
 	if t.args.SplitAt.IsZero() {
 		return
 	}
-	copies := t.namespaceTask().readHistory()
+	whole := t.namespaceTask()
+	copies := whole.readHistory()
 	copies.markAltered(ctx)
 	earlier := slices.DeleteFunc(copies.usable, func(gen generation) bool { return gen.At.After(t.args.SplitAt) })
-	for number, copied := range selectCopies(earlier, newestGeneration) {
+	selected := selectCopies(earlier, inheritedNumber(t.args.Aside))
+	whole.offer(selected)
+	for number, copied := range selected {
 		asides[inheritedPrefix+strconv.Itoa(number)] = copied
 	}
 }

@@ -19,8 +19,10 @@ import (
 const (
 	// listed is how many of the newest generations a host reports, and how many of the others.
 	listed = 8
+	// listedGap is the least time between the frequent copies that a list has besides the newest few.
+	listedGap = 150 * time.Second
 	// maxListedCopies is the length from which a list takes no more generations just because the data shrank after them.
-	maxListedCopies = 4 * listed
+	maxListedCopies = 6 * listed
 	// maxListedAsides bounds the number of set-aside directories in an answer.
 	maxListedAsides = 8 * listed
 	// listLimit is how long the copies are measured for a list: an operator waits.
@@ -84,6 +86,9 @@ func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 	facts.Copies = selectCopies(copies.usable, t.args.Number)
 	if i := lastUntil(copies.usable, t.args.Until); i >= 0 {
 		facts.Copies[copies.usable[i].number] = copies.usable[i].Copy
+	}
+	if t.args.ListRestorePoints {
+		t.offer(facts.Copies)
 	}
 	if t.args.MeasureData && facts.HasData {
 		summary, err := mirror.Measure(ctx, t.dataDir())
@@ -167,18 +172,27 @@ func (t *task) addDiskFacts(facts *Facts) error {
 	return nil
 }
 
-// selectCopies picks the generations to show from a long history, keyed by number: the newest few, an evenly spaced
-// sample, those made just before the data shrank sharply, and the generation numbered asked. all is sorted oldest
-// first.
+// selectCopies picks the generations to show from a long history, keyed by number: the newest few, the other frequent
+// ones at intervals of listedGap, the newest few and an evenly spaced sample of the rest, those made just before the
+// data shrank sharply, and the generation numbered asked. all is sorted oldest first.
 func selectCopies(all []generation, asked int) map[int]Copy {
 	copies := map[int]Copy{}
 	stride := max(1, len(all)/listed)
+	var lastListed time.Time
+	lasting := 0 // how many of those that are not passing were seen
 	for i, gen := range slices.Backward(all) {
-		recent := i >= len(all)-listed
-		sample := i%stride == 0
-		lastBeforeShrinking := !recent && gen.Shrunk(all[i+1].Copy) && len(copies) < maxListedCopies
-		if recent || sample || lastBeforeShrinking || gen.number == asked {
+		newest := i >= len(all)-listed
+		var sample bool
+		if isPassing(all, i) {
+			sample = lastListed.Sub(gen.At).Abs() >= listedGap || i == 0 || !isPassing(all, i-1)
+		} else {
+			lasting++
+			sample = lasting <= listed || i%stride == 0
+		}
+		lastBeforeShrinking := !newest && gen.Shrunk(all[i+1].Copy) && len(copies) < maxListedCopies
+		if newest || sample || lastBeforeShrinking || gen.number == asked {
 			copies[gen.number] = gen.Copy
+			lastListed = gen.At
 		}
 	}
 	return copies

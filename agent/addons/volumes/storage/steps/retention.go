@@ -61,8 +61,19 @@ func countExpendable(all []generation, minKept int, bytes int64) (n int, enough 
 // goals. First, a fifth of the disk should stay free, since the kubelet deletes images below 15 %. Second, a duplicate
 // of the newest copy should fit, since starting the workload here needs one. The second goal is ignored if that
 // duplicate exists (staged), or if deletions cannot reach it. all is sorted oldest first, and must not be empty.
-// The last generation until keep does not expire, and goes only for room.
+// The last generation until keep does not expire, and goes only for room. One that is on offer goes only if the disk's
+// reserve is in use.
 func countSurplus(all []generation, space Space, staged bool, keep time.Time) int {
+	most := len(all)
+	if offered := slices.IndexFunc(all, func(gen generation) bool { return gen.offered }); offered >= 0 && space.room() >= 0 {
+		most = offered
+	}
+	minKept := minGenerations // The frequent copies of the last minutes must not displace those of the last hours.
+	for i := range all {
+		if isPassing(all, i) {
+			minKept++
+		}
+	}
 	expired := countExpired(all)
 	if kept := lastUntil(all, keep); kept >= 0 {
 		expired = min(expired, kept)
@@ -74,15 +85,18 @@ func countSurplus(all []generation, space Space, staged bool, keep time.Time) in
 	// The bytes to free for each goal. room is the free space minus the disk's reserve, and may be negative.
 	missingForReserve := max(space.Total/5-space.Free, -space.room())
 	missingForStart := all[len(all)-1].Size - space.room()
-	n, _ := countExpendable(all, minGenerations, missingForReserve)
-	if forStart, enough := countExpendable(all, minGenerations, missingForStart); enough && !staged {
+	n, _ := countExpendable(all, minKept, missingForReserve)
+	if forStart, enough := countExpendable(all, minKept, missingForStart); enough && !staged {
 		n = max(n, forStart)
 	}
-	return expired + n
+	return min(expired+n, most)
 }
 
 // removeOldest deletes the n oldest generations.
 func (h *history) removeOldest(n int) error {
+	if err := h.finishAbsorbing(); err != nil {
+		return err
+	}
 	for ; n > 0; n-- {
 		if err := h.usable[0].remove(); err != nil {
 			return err

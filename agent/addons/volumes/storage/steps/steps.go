@@ -6,9 +6,9 @@
 //	data/               what its pods mount; only the host that runs it has this
 //	held/               the same during a restore of the cluster, when no new pod may mount it
 //	data.new/           a copy on its way to become the data, or one that stands by for an automatic failover
-//	copies/N/copy.json  a generation; a higher N is newer. Without this file its transfer has not ended
+//	copies/N/copy.json  a generation; a higher N is newer, and no N is used twice. Without this file its transfer has not ended
 //	copies/N/data/      its files, or else:
-//	copies/N/undo/      the log that turns generation N+1 into N
+//	copies/N/undo/      the log that turns the next generation into N
 //	earlier.new/        the data of deleted claims, until it is put in the place of their successors'
 //	restored/data/      that of a backup, until it is put in place
 //	aside-TIME/         data that was replaced
@@ -116,10 +116,10 @@ type Args struct {
 	Copy              *Copy         `json:"copy,omitempty"`        // Keep; Retire and Digest: what the data should equal; Look: the data as it is now
 	StageForMove      bool          `json:"stage,omitempty"`       // Keep: Activate will follow, so prepare the data
 	StageForFailover  bool          `json:"stand_by,omitempty"`    // Keep: Activate may follow at any time
-	KeepPrevious      bool          `json:"keep_last,omitempty"`   // Keep: the new generation does not replace a transient one
+	KeepPrevious      bool          `json:"keep_last,omitempty"`   // Keep: the generation before the new one is no longer transient
 	Until             time.Time     `json:"until,omitzero"`        // the last generation until then is listed by Look, and does not expire by Keep
 	Number            int           `json:"number,omitempty"`      // Activate and Look: the generation; 0 = the newest
-	Aside             string        `json:"aside,omitempty"`       // Activate and Digest: a key of [Facts.Asides], in the place of a generation
+	Aside             string        `json:"aside,omitempty"`       // Activate, Digest and Look: a key of [Facts.Asides], in the place of a generation
 	InPlace           bool          `json:"in_place,omitempty"`    // Activate: without room, the other generations may be deleted
 	OnlyIfEmpty       bool          `json:"unused,omitempty"`      // Purge: only if it has no file
 	Version           string        `json:"version,omitempty"`     // Pack: of the application
@@ -172,6 +172,14 @@ type Facts struct {
 	Recalls          bool `json:"recalls,omitempty"`     // Release 8 reads this.
 }
 
+// NewestNumber returns the number of the host's newest generation, or 0.
+func (f Facts) NewestNumber() (last int) {
+	for n := range f.Copies {
+		last = max(last, n)
+	}
+	return last
+}
+
 // Copy describes a generation.
 type Copy struct {
 	At        time.Time     `json:"at"`  // by the cluster's clock
@@ -185,7 +193,7 @@ type Copy struct {
 	Settled   bool          `json:"settled,omitempty"`   // it equals the data for as long as Sum does
 	MountID   string        `json:"boot,omitempty"`      // of the data; see [Host.mountID]. Under another one Sum proves nothing
 	Altered   bool          `json:"altered,omitempty"`   // somebody has changed its files
-	Transient bool          `json:"transient,omitempty"` // the next generation may replace it
+	Transient bool          `json:"transient,omitempty"` // it may be thinned out once it is no longer recent
 	Traced    bool          `json:"traced,omitempty"`    // the host with the data traces its writes, and needs [Collect]
 	FullRead  string        `json:"full_read,omitempty"` // why large files had to be read in full
 }

@@ -37,8 +37,7 @@ func (t *task) receiveCopy(ctx context.Context) error {
 	if err := os.RemoveAll(filepath.Join(copies.dir, "new")); err != nil { // an unfinished generation that an older release has left
 		return err
 	}
-	// If the previous copy was interrupted while it replaced its predecessor, complete that before its files change.
-	if err := copies.merge(ctx); err != nil {
+	if err := copies.finishThinning(); err != nil {
 		return err
 	}
 	present, err := copies.measureTransferBase(ctx)
@@ -251,7 +250,7 @@ func (t *task) withSender(ctx context.Context, talk func(io.ReadWriter) error) e
 
 // commitCopy adds the generation that receiveCopy has fetched to the usable copies; args.Ticket must name the same
 // transfer. If a move or failover may follow, it updates the staged directory, a duplicate that is ready to become the
-// live data; otherwise it deletes that directory. Unless a move is waiting, it then compacts an undo log and deletes
+// live data; otherwise it deletes that directory. Unless a move is waiting, it then thins the history and deletes
 // surplus generations.
 func (t *task) commitCopy(ctx context.Context) error {
 	ctx, cancel := withGrace(ctx)
@@ -264,9 +263,7 @@ func (t *task) commitCopy(ctx context.Context) error {
 		marker.Ticket != t.args.Ticket {
 		return errors.New("the copy that was fetched is not there any more")
 	}
-	// Ask now: finish changes the history.
-	toCompact := copies.dueForCompaction(*t.args.Copy)
-	base := t.findStagedBase(ctx, copies)
+	base := t.findStagedBase(ctx, copies) // Ask now: finish changes the history.
 	if parent := copies.parent(); parent != nil && t.args.KeepPrevious {
 		parent.Transient = false
 	}
@@ -283,11 +280,11 @@ func (t *task) commitCopy(ctx context.Context) error {
 	default:
 		err = t.unstage()
 	}
-	if err == nil && toCompact != nil {
-		err = toCompact.compact(ctx)
-		copies = t.readHistory() // countSurplus needs the new size of the log.
-	}
 	if err != nil {
+		return err
+	}
+	t.markOffered(&copies)
+	if err := copies.thin(ctx); err != nil {
 		return err
 	}
 	space, err := t.host.space(t.dir)
@@ -297,40 +294,17 @@ func (t *task) commitCopy(ctx context.Context) error {
 	return copies.removeOldest(countSurplus(copies.usable, space, exists(t.stagedDir()), t.args.Until))
 }
 
-// dueForCompaction returns the generation whose undo log should be compacted once the new copy, next, is finished, or
-// nil. The last three copies are, oldest first: grandparent, parent, next. Whenever a new copy replaces a transient
-// parent, the parent's undo log is appended to the grandparent's, which so collects redundant entries. When a transient
-// parent is kept instead, the grandparent's log stops growing, and those entries can be removed in one go.
-func (h *history) dueForCompaction(next Copy) *generation {
-	grandparent := h.grandparent()
-	if grandparent == nil {
-		return nil
-	}
-	parentIsKept := !h.replacesParent(next)
-	if parentIsKept && h.parent().Transient {
-		return grandparent
-	}
-	return nil
-}
-
-// finish turns the unfinished generation into a usable copy described by info. The new copy replaces the previous copy
-// (its parent) if replacesParent allows it or no file has changed. Otherwise both are kept, the parent as an undo log.
+// finish turns the unfinished generation into a usable copy described by info. The previous copy (its parent) stays as
+// an undo log. Only if no file has changed does the parent get the new description instead.
 func (h *history) finish(ctx context.Context, info generationInfo) error {
 	gen := h.unfinished
-	if h.replacesParent(info.Copy) {
-		// Record the intent first, so that merge can resume after a power cut.
-		if err := writeJSON(gen.path(mergeFile), info); err != nil {
-			return err
-		}
-		return h.merge(ctx)
-	}
 	if parent := h.parent(); parent != nil {
 		undo, err := mirror.Measure(ctx, parent.path(undoDir))
 		if err != nil {
 			return err
 		}
 		if undo.Files == 0 { // The transfer has changed nothing.
-			// Transient lets the next copy replace this one. If the parent was to be kept, its replacement must be too.
+			// If the parent was to be kept, its replacement must be too.
 			info.Transient = info.Transient && parent.Transient
 			return h.replaceParent(info)
 		}
@@ -344,6 +318,21 @@ func (h *history) finish(ctx context.Context, info generationInfo) error {
 		return err
 	}
 	return os.Remove(gen.path(fetchedFile))
+}
+
+// replaceParent gives the previous generation (the parent) info and the files of h.unfinished, which is then deleted.
+// The parent's undo log must be empty, since a number stands for one content.
+func (h *history) replaceParent(info generationInfo) error {
+	gen := h.unfinished
+	parent := h.parent()
+	parent.generationInfo = info
+	if err := parent.save(); err != nil {
+		return err
+	}
+	if err := renameDurably(gen.dataDir(), parent.dataDir()); err != nil {
+		return err
+	}
+	return errors.Join(os.Rename(gen.path(stampsFile), parent.path(stampsFile)), os.RemoveAll(parent.path(undoDir)), gen.remove())
 }
 
 // rollBackData overwrites the data with the generation that another host sends. Only what differs is written.

@@ -19,26 +19,91 @@ func (p *pair) changeAt(minute int, text string) {
 	ok(p.T, p.do(p.second, Keep, Args{Ticket: ticket, Copy: &c, StageForFailover: true}, nil))
 }
 
+// has checks that a generation is the copy that changeAt has made of a text.
+func (p *pair) has(number int, text string) {
+	p.Helper()
+	if got, want := p.activate(number, "echo $(cat f; ls)"), text+" f only-"+text; got != want {
+		p.Errorf("generation %d has %q, want %q", number, got, want)
+	}
+}
+
 func TestThinHistory(t *testing.T) {
 	p := newPair(t, scratch.InMemory)
-	for _, minute := range []int{0, 1, 2, 59, 60, 61, 62, 600, 601, 602} {
+	minutes := []int{0, 1, 2, 59, 60, 61, 62, 600, 601, 602, 620, 631}
+	for _, minute := range minutes {
 		p.changeAt(minute, fmt.Sprint(minute))
 	}
-	if got := p.numbers(); !slices.Equal(got, []int{1, 2, 3, 4, 5}) {
+	kept := []int{1, 4, 7, 8, 9, 10, 11, 12}
+	if got := p.numbers(); !slices.Equal(got, kept) {
 		t.Fatalf("it has the generations %v", got)
 	}
 	standby := p.sh(p.second, "stat -c %i data.new/f")
-	if got := p.activate(0, "stat -c %i f"); got != standby {
+	if got := p.activate(12, "stat -c %i f"); got != standby {
 		t.Error("the copy that stood by was not taken")
 	}
-	for number, minute := range map[int]string{1: "0", 2: "59", 3: "62", 4: "600", 5: "602"} {
-		if got, want := p.activate(number, "echo $(cat f; ls)"), minute+" f only-"+minute; got != want {
-			t.Errorf("generation %d has %q, want %q", number, got, want)
+	for _, number := range kept {
+		p.has(number, fmt.Sprint(minutes[number-1]))
+	}
+	if got := p.sh(p.second, "grep -l redundant copies/*/copy.json || true"); got != "" {
+		t.Errorf("these are not compacted: %s", got)
+	}
+	p.sh(p.second, ": >copies/4/copy.json")
+	p.has(1, "0")
+}
+
+// A power cut may end the thinning after its decision, or after any of its renames.
+func TestInterruptedThinning(t *testing.T) {
+	for _, done := range []string{"true", "mv 2/undo/1 1/undo/2", "mv 2/undo/1 1/undo/2; mv 2/undo/removed/* 1/undo/removed"} {
+		for _, goesOn := range []bool{false, true} {
+			p := newPair(t, scratch.InMemory)
+			for minute, text := range []string{"first", "second", "third"} {
+				p.changeAt(minute, text)
+			}
+			p.sh(p.second, `cd copies; sed -i 's/^{/{"base":3,/' 1/copy.json; `+done)
+			if got := p.numbers(); !slices.Equal(got, []int{1, 3}) {
+				t.Errorf("after %q it offers %v", done, got)
+			}
+			if goesOn {
+				p.changeAt(3, "fourth")
+			}
+			p.has(1, "first")
+			p.has(3, "third")
 		}
 	}
 }
 
-// After a power cut in a merge, the older copies must not be restored through half a log.
+func TestNumberOfACopyThatBecameTheData(t *testing.T) {
+	p := newPair(t, scratch.InMemory)
+	p.change("echo 1 >count")
+	p.setRoom(1)
+	p.activate(0, "rm -r ../data")
+	p.setRoom(1 << 40)
+	if p.change("echo 2 >count"); !slices.Equal(p.numbers(), []int{2}) {
+		t.Errorf("it offers %v", p.numbers())
+	}
+}
+
+func TestFrequentCopiesOnATightDisk(t *testing.T) {
+	var all []generation
+	for minute := range 8 * 60 {
+		if minute%60 == 0 || minute >= 7*60+30 {
+			all = append(all, generation{At: time.Unix(int64(60*minute), 0), Transient: true})
+		}
+	}
+	tight := Space{Free: 150 << 20, Total: 1000 << 20}
+	if got := countSurplus(all, tight, true, time.Time{}); got != 3 {
+		t.Errorf("%d of the eight hourly copies go", got)
+	}
+	all[1].offered = true
+	if got := countSurplus(all, tight, true, time.Time{}); got != 1 {
+		t.Errorf("%d go, although the second is on offer", got)
+	}
+	if got := countSurplus(all, Space{Total: tight.Total}, true, time.Time{}); got != 3 {
+		t.Errorf("%d go on a full disk", got)
+	}
+}
+
+// After a power cut in a merge of release 9, the older copies must not be restored through half a log.
 func TestInterruptedMerge(t *testing.T) {
 	for _, done := range []string{"true", "mv 2/undo/1 1/undo/2", "mv 2/undo/1 1/undo/2; mv 2/undo/removed/* 1/undo/removed"} {
 		p := newPair(t, scratch.InMemory)

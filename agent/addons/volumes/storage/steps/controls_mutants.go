@@ -1,0 +1,11 @@
+//go:build mutants
+
+package steps
+
+var offRecent, offOffers bool
+
+// SwitchOff disables one of the protections that controls.go describes, and "" enables all again.
+func SwitchOff(protection string) {
+	offRecent = protection == "recent copies"
+	offOffers = protection == "offers"
+}
