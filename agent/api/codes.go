@@ -230,6 +230,7 @@ const (
 	CodeAppStuck        Code = "app-stuck"
 	CodeAppData         Code = "app-data"
 	CodeAppCopy         Code = "app-copy"
+	CodeAppDiffers      Code = "app-differs"
 	CodePodsSuspended   Code = "pods-suspended"
 	CodeHostFenced      Code = "host-fenced"
 	CodeFenceLifted     Code = "fence-lifted"

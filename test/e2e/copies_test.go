@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"path"
+	"regexp"
 	"testing"
 	"time"
 
@@ -79,7 +80,27 @@ cp -a --attributes-only `+dir+"/data.new/media-wiki-0/pictures/. .")
 	waitEqual(n3, n2)
 	n1.says(t, "volume")
 
+	t.Log("bits flip on the first host: the copy stays, and the advice restores it although there are newer ones")
+	sound := n3.must(t, "cd "+wikiMedia+sumMedia)
+	ok(t, n3.FlipBits(wikiMedia+"/pictures"))
+	if n3.must(t, "cd "+wikiMedia+sumMedia) == sound {
+		t.Fatal("the data is not damaged")
+	}
+	l.makeMaster(t, n1)
+	n1.waitPrints(t, "relevo status | tr -s ' \n' ' ' || true", "which nobody has written")
+	advice := regexp.MustCompile(`volume restore wiki --copy n2/\d+`).FindString(n1.must(t, "relevo status -o json || true"))
+	n3.must(t, "echo later >"+wikiMedia+"/later")
+	n2.waitPrints(t, "cat "+dir+"/data.new/media-wiki-0/later", "later")
+	t.Log(n4.types(t, advice+" --dry-run", 0))
+	n4.repeat(t, advice+" -y", afterOutage)
+	if got := n2.must(t, "cd "+wikiMedia+sumMedia); got != sound {
+		t.Errorf("after `%s` the files have the sum %s, and had %s", advice, got, sound)
+	}
+	n4.repeat(t, "volume move wiki -y --to n3", afterOutage)
+
 	t.Log("the trace ends with the protection, and with the package")
+	n3.must(t, "echo more >>"+wikiMedia+"/db")
+	n4.repeat(t, "volume copy wiki", afterOutage)
 	n3.waitPrints(t, countTraces, "1 traces")
 	n4.repeat(t, "volume unprotect wiki -y", afterOutage)
 	n3.waitPrints(t, countTraces, "0 traces")

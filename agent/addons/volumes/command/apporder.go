@@ -127,7 +127,7 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 		f.StringVar(&spec.On, "to", "", "`host` that runs it then, or HOST:DIRECTORY (default: the one with its copy)")
 	case api.VerbAppCopy:
 		f.BoolVar(&spec.AcceptEmpty, "accept-empty", false, "confirm that its data was deleted on purpose")
-		f.BoolVar(&spec.AcceptLoss, "accept-loss", false, "keep the present data, and end the warning about set-aside data")
+		f.BoolVar(&spec.AcceptLoss, "accept-loss", false, "keep the present data, and end the warning about set-aside data or a copy that differs")
 		f.BoolVar(&inPlace, "in-place", false, "after a host is lost, delete the older copies if it has no room to start otherwise")
 	case api.VerbVolumeProtect:
 		f.StringSliceVar(&spec.Exclude, "exclude", nil, "`claims` to leave where they are, without a copy; * matches any text")

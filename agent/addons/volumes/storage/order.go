@@ -348,6 +348,7 @@ func (d *Draft) BeginWork() {
 	work.Backup = d.Request.App.Backup
 	work.Source = d.source
 	work.AcceptEmpty = d.Request.App.AcceptEmpty
+	work.AcceptLoss = d.Request.App.AcceptLoss && d.Request.Verb == api.VerbAppCopy
 	work.PrimaryWasOff = d.controller.PrimaryIsOff(d.Record)
 	if d.onward.Host != "" {
 		work.ContinueTo(d.onward)

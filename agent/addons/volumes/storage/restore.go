@@ -46,6 +46,9 @@ func (d *Draft) PlanRestore(ctx context.Context) (err error) {
 // the newest. The plan lists all others, since the newest may have the damage already. A confirmed plan keeps its choice.
 func (d *Draft) planFromCopy(ctx context.Context) error {
 	look := steps.Args{ListRestorePoints: true, SplitAt: d.Record.SplitAt}
+	if dispute := d.Record.Dispute; dispute != nil {
+		look.Disputed = dispute.Number
+	}
 	name := d.Request.App.Copy
 	shrunk := d.Record.Shrunk
 	// Shrunk is set if the data lost most of its size between two copies; Before names the earlier copy. That is the

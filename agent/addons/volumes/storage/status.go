@@ -104,6 +104,9 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 	for _, problem := range c.lostWrites(record, state) {
 		app.Warnings = append(slices.Clip(app.Warnings), explain(problem))
 	}
+	if problem := c.disputeProblem(record); problem != nil {
+		app.Warnings = append(slices.Clip(app.Warnings), explain(*problem))
+	}
 	c.describeAutoFailover(&app, record, state, recovery)
 	c.describeState(&app, record, state, situation, pods)
 	return app
@@ -254,6 +257,9 @@ func (s *Service) Problems() []api.Problem {
 			problems = append(problems, *problem)
 		}
 		problems = append(problems, controller.lossProblems(record, state)...)
+		if problem := controller.disputeProblem(record); problem != nil {
+			problems = append(problems, *problem)
+		}
 	}
 	records := controller.knownRecords()
 	slices.SortStableFunc(records, func(a, b plan.Record) int { return cmp.Compare(a.Name, b.Name) })

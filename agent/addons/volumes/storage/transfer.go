@@ -60,6 +60,9 @@ func (t *Task) copyTo(ctx context.Context, to plan.Place) error {
 	if record.Shrunk != nil && (t.acceptsEmpty() || equalAt.Sub(record.Shrunk.At) > steps.History) {
 		record.Shrunk = nil // The owner has accepted it, or the copy from before has expired.
 	}
+	if record.SettlesDispute() {
+		record.Dispute = nil
+	}
 	// A copy on the primary itself, as for a backup, would be lost with that host, so the record does not count it.
 	if to.Host != record.Primary.Host {
 		t.noteCopy(plan.Copy{Place: to, Copy: *newest}, equalAt)
@@ -124,14 +127,16 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	copied := new(steps.Copy) // filled in by the sender
 	ticket := jobs.NewID()    // tells the three steps that they belong to one transfer
 	source.Copies = nil       // The receiver does not need the list.
+	disputed := record.Dispute.NumberOn(to.Host)
 	send := func(ctx context.Context) error {
 		args := steps.Args{Ticket: ticket, Pods: pods, PauseLimit: templates.PauseLimit(), Trace: record.WantsTrace()}
+		args.Recheck = record.FilesToRecheck()
 		err := t.RunOnHost(ctx, record.Primary, steps.Give, args, copied)
 		copied.At = t.Hosts.Now().UTC().Add(-copied.Pause) // The copy shows the data as of the start of the pause.
 		return err
 	}
 	receive := func(ctx context.Context) error {
-		return t.RunOnHost(ctx, to, steps.Take, steps.Args{Ticket: ticket, From: record.Primary.Host, Source: source}, nil)
+		return t.RunOnHost(ctx, to, steps.Take, steps.Args{Ticket: ticket, From: record.Primary.Host, Source: source, Disputed: disputed}, nil)
 	}
 	if err := runBothEnds(ctx, send, receive); err != nil {
 		return nil, err
@@ -153,6 +158,8 @@ func (t *Task) transfer(ctx context.Context, to plan.Place, source steps.Facts) 
 	commitArgs := steps.Args{
 		Ticket:           ticket,
 		Copy:             copied,
+		Disputed:         disputed,
+		PreviousDamaged:  disputed != 0 && record.SettlesDispute(),
 		StageForMove:     record.CopiesForWork() && record.Work.Verb == api.VerbAppMove,
 		StageForFailover: record.StandsBy() && to.Host != record.Primary.Host,
 		KeepPrevious:     record.Copy != nil && ((record.DeletedSince(record.Copy.At) && !offEarlierCopy) || record.EmptiedSince(record.Copy.At)),

@@ -56,7 +56,7 @@ export function condition(app) {
   const losses = lossesOf(loss => loss.app === name);
   const byHost = state === 'waits' || state === 'down' && Boolean(app.remedies);
   const told = p => concernsLoss(p, losses) || byHost && p.remedies;
-  const problems = known.status.problems.filter(p => p.values?.name === name && ['app-copy', 'app-data', 'app-moved'].includes(p.code) && !told(p));
+  const problems = known.status.problems.filter(p => p.values?.name === name && ['app-copy', 'app-data', 'app-differs', 'app-moved'].includes(p.code) && !told(p));
   return [
     byHost ? hostTrouble(app) : note(tones.get(state) ?? 'off', app.why),
     failure(app),

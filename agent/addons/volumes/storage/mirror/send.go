@@ -57,6 +57,8 @@ type Source struct {
 	MountID string
 	Pauser  Pauser  // nil = nothing may write to Dir
 	Tracker Tracker // nil = each changed file is read in full
+	// Recheck has files that are compared in full once, whatever their stamps and the tracker say.
+	Recheck []string
 }
 
 // fileSums holds the checksums of a file as the receiver has it.
@@ -74,7 +76,8 @@ type sender struct {
 	out     []byte
 
 	tracker Tracker
-	canMove bool // the receiver knows kindMove
+	recheck []string // what is left of [Source.Recheck]
+	canMove bool     // the receiver knows kindMove
 
 	// An entry that last changed before flushedAt is settled: any later write changes its stamp. Flushing write-protects
 	// all mapped pages, so that holds for mmap, too.
@@ -107,6 +110,7 @@ func newSender(ctx context.Context, conn io.ReadWriter, source Source) (*sender,
 		dir:     source.Dir,
 		mountID: source.MountID,
 		tracker: source.Tracker,
+		recheck: slices.Clone(source.Recheck),
 		conn:    conn,
 		in:      bufio.NewReader(conn),
 	}
@@ -292,7 +296,7 @@ func (s *sender) sendIfChanged(e *Entry) error {
 		receiverHasIt = false
 		delete(s.last.sums, e.Path)
 	}
-	receiverHasIt = receiverHasIt && !s.tracker.Written(e.Path)
+	receiverHasIt = receiverHasIt && !s.tracker.Written(e.Path) && !slices.Contains(s.recheck, e.Path)
 	if receiverHasIt {
 		s.tracker.Skipped(e.Path)
 		s.cacheSums(e.Path, s.last.sums[e.Path]) // Its block checksums still hold.

@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"os"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -26,7 +27,12 @@ func (s *sender) sendFile(e *Entry) error {
 		// Resume checks that no running process has mapped a file that was read during the pause.
 		s.pass.read[e.Stat.Ino] = e.Path
 	}
-	if changed, known := s.tracker.Changed(e, f); known {
+	changed, known := s.tracker.Changed(e, f)
+	if i := slices.Index(s.recheck, e.Path); i >= 0 {
+		s.recheck = slices.Delete(s.recheck, i, i+1)
+		known = false
+	}
+	if known {
 		err = s.sendSpans(f, e, changed)
 	} else {
 		err = s.sendCompared(f, e, attrs)

@@ -23,9 +23,10 @@ func DecideCopy(record *Record, source, target steps.Facts) CopyDecision {
 	// Sum hashes only file metadata, and a power cut or a disk that drops off can leave new content with old times. So
 	// Sum proves nothing if the data was mounted anew since the copy.
 	remounted := newest.MountID != source.MountID
-	// Sum can miss three more differences.
+	// Sum can miss four more differences.
 	sumUnreliable := !newest.Settled || // The copy may lack recent writes through mmap.
 		newest.Altered || // Somebody has changed the files of the copy.
+		record.SettlesDispute() || // A disk has damaged them.
 		record.HasDisruptiveWork() // A move or an update has to keep the times of directories too.
 
 	// A target that stands by keeps a staged duplicate of the copy, which a move or a failover only has to

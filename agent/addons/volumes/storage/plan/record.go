@@ -31,6 +31,7 @@ type Record struct {
 	Stale            []StaleData   `json:"stale,omitempty"`
 	Asides           []Aside       `json:"asides,omitempty"`
 	Shrunk           *Shrunk       `json:"shrunk,omitempty"`
+	Dispute          *Dispute      `json:"dispute,omitempty"`
 	// InPlace allows a return after a loss to delete the older copies, if it has no room otherwise.
 	InPlace      bool                 `json:"in_place,omitempty"`
 	AutoFailover *AutoFailover        `json:"auto_failover,omitempty"` // nil = a lost host is waited for
@@ -123,6 +124,7 @@ type Work struct {
 	Source
 	Recalls     []Recall `json:"recalls,omitempty"`
 	AcceptEmpty bool     `json:"accept_empty,omitempty"` // the operator has emptied the data on purpose
+	AcceptLoss  bool     `json:"accept_loss,omitempty"`  // the operator keeps the present data; see [Record.SettlesDispute]
 	// Onward is where the data moves next, because the pods cannot run on Target.
 	Onward  Place `json:"onward,omitzero"`
 	Returns bool  `json:"returns,omitempty"` // see [Record.BeginReturn]

@@ -104,7 +104,9 @@ func (r *Record) switchPrimary(now time.Time) {
 	r.Asides = slices.DeleteFunc(r.Asides, func(a Aside) bool { return a.Host == work.Target.Host && a.Name == work.Aside })
 	r.ClearStale(work.Target.Host)
 	if work.Verb == api.VerbAppRestore {
-		r.Shrunk = nil // The warning that the data has shrunk was about the data that is now replaced.
+		// These warnings were about the data that is now replaced.
+		r.Shrunk = nil
+		r.Dispute = nil
 	}
 	if work.Verb == api.VerbAppMove {
 		r.markStale(from, &copied)

@@ -52,6 +52,18 @@ func TestNegativeControlsOfRestore(t *testing.T) {
 	}
 }
 
+func TestNegativeControlOfVerification(t *testing.T) {
+	defer steps.SwitchOff("")
+	steps.SwitchOff("dispute")
+	got := simulate(t, 0, "", func(o *operator) {
+		o.must("app install notes --on n2 --copy-on n3")
+		flipsOnPrimary(o)
+	})
+	if !strings.HasPrefix(got, "GOOD COPY REPLACED") {
+		t.Errorf("want the good copy to be replaced, got %q", got)
+	}
+}
+
 func TestNegativeControlsOfHostFence(t *testing.T) {
 	defer hostfence.SwitchOff("")
 	for name, script := range fenceHazards {

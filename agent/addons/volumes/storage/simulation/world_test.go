@@ -152,16 +152,17 @@ type world struct {
 	isCut          bool
 	cut            *callCut // nil = calls are not cut, and hosts that are off are noticed at once
 
-	written   string            // the log that the application must find
-	copied    string            // what a return must have at least
-	replaced  []string          // logs that a restore or a return has replaced; they must stay on some disk
-	activated map[string]string // by host, the log that an operator's order has put in place
-	copies    map[string]string // the log of each generation, by its name
-	copiesOf  map[string]string // by host, the record to which those belong
-	choseCopy bool              // the last order may take another copy than the newest
-	mayDelete bool              // the last plan has said that older copies go
-	story     []string
-	violation string
+	written      string            // the log that the application must find
+	copied       string            // what a return must have at least
+	replaced     []string          // logs that a restore or a return has replaced; they must stay on some disk
+	activated    map[string]string // by host, the log that an operator's order has put in place
+	copies       map[string]string // the log of each generation, by its name
+	copiesOf     map[string]string // by host, the record to which those belong
+	choseCopy    bool              // the last order may take another copy than the newest
+	mayDelete    bool              // the last plan has said that older copies go
+	copiesExpire bool              // the test lets over a week pass
+	story        []string
+	violation    string
 }
 
 func newWorld(t *testing.T, fault string) *world {
@@ -415,7 +416,7 @@ func (w *world) runStep(ctx context.Context, h *machine, name string, args steps
 // checkStep checks what a step has done to the copies of a host.
 func (w *world) checkStep(h *machine, name string, args steps.Args, before []int) {
 	after := h.listCopies()
-	thins := name == steps.Keep && len(before) > 0 && slices.Contains(after, before[0])
+	thins := name == steps.Keep && len(before) > 0 && (slices.Contains(after, before[0]) || w.copiesExpire)
 	if len(after) < len(before) && !thins && name != steps.Purge && !(name == steps.Activate && (w.mayDelete || len(before) == 1)) { // The only copy may become the data.
 		w.violate("COPIES DELETED by %s on %s", name, h.name)
 	}

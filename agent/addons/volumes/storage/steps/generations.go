@@ -51,6 +51,7 @@ type generation struct {
 	dir      string
 	hasFiles bool // it has its files, and not an undo log
 	offered  bool // see [task.markOffered]
+	disputed bool // see [Args.Disputed]
 }
 
 // base returns the number of the generation to which the undo log applies.
@@ -102,7 +103,13 @@ type history struct {
 }
 
 // readHistory scans the workload's generations.
-func (t *task) readHistory() history { return readHistory(filepath.Join(t.dir, "copies")) }
+func (t *task) readHistory() history {
+	copies := readHistory(filepath.Join(t.dir, "copies"))
+	for i, gen := range copies.usable {
+		copies.usable[i].disputed = gen.number == t.args.Disputed
+	}
+	return copies
+}
 
 // readHistory scans the numbered directories in dir. Each holds either full files or an undo log, which rebuilds it
 // from a higher number. A generation is usable if it has full files, or an unbroken chain of undo logs leads to it from

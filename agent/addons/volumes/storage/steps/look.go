@@ -174,7 +174,7 @@ func (t *task) addDiskFacts(facts *Facts) error {
 
 // selectCopies picks the generations to show from a long history, keyed by number: the newest few, the other frequent
 // ones at intervals of listedGap, the newest few and an evenly spaced sample of the rest, those made just before the
-// data shrank sharply, and the generation numbered asked. all is sorted oldest first.
+// data shrank sharply, a disputed one, and the one numbered asked. all is sorted oldest first.
 func selectCopies(all []generation, asked int) map[int]Copy {
 	copies := map[int]Copy{}
 	stride := max(1, len(all)/listed)
@@ -190,7 +190,7 @@ func selectCopies(all []generation, asked int) map[int]Copy {
 			sample = lasting <= listed || i%stride == 0
 		}
 		lastBeforeShrinking := !newest && gen.Shrunk(all[i+1].Copy) && len(copies) < maxListedCopies
-		if newest || sample || lastBeforeShrinking || gen.number == asked {
+		if newest || sample || lastBeforeShrinking || gen.disputed || gen.number == asked {
 			copies[gen.number] = gen.Copy
 			lastListed = gen.At
 		}

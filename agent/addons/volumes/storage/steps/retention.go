@@ -46,10 +46,10 @@ func countExpired(all []generation) int {
 
 // countExpendable returns how many of the oldest generations must be deleted to free the given bytes, and whether
 // deleting them is enough. It spares the newest minKept generations. It also stops at a generation after which the
-// data shrank sharply, since that may be the last copy before an accidental wipe.
+// data shrank sharply, since that may be the last copy before an accidental wipe, and at a disputed one.
 func countExpendable(all []generation, minKept int, bytes int64) (n int, enough bool) {
 	for ; bytes > 0 && n < len(all)-minKept; n++ {
-		if all[n].Shrunk(all[n+1].Copy) {
+		if all[n].disputed || all[n].Shrunk(all[n+1].Copy) {
 			break
 		}
 		bytes -= all[n].cost()
@@ -62,11 +62,11 @@ func countExpendable(all []generation, minKept int, bytes int64) (n int, enough 
 // of the newest copy should fit, since starting the workload here needs one. The second goal is ignored if that
 // duplicate exists (staged), or if deletions cannot reach it. all is sorted oldest first, and must not be empty.
 // The last generation until keep does not expire, and goes only for room. One that is on offer goes only if the disk's
-// reserve is in use.
+// reserve is in use, and a disputed one never.
 func countSurplus(all []generation, space Space, staged bool, keep time.Time) int {
-	most := len(all)
-	if offered := slices.IndexFunc(all, func(gen generation) bool { return gen.offered }); offered >= 0 && space.room() >= 0 {
-		most = offered
+	most := slices.IndexFunc(all, func(gen generation) bool { return gen.disputed || (gen.offered && space.room() >= 0) })
+	if most < 0 {
+		most = len(all)
 	}
 	minKept := minGenerations // The frequent copies of the last minutes must not displace those of the last hours.
 	for i := range all {

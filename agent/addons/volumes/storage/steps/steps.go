@@ -92,40 +92,43 @@ type Args struct {
 	Disk     string   `json:"disk,omitempty"`    // the directory is below this one; "" = below Root
 	Revision Revision `json:"revision,omitzero"` // of the master's record
 
-	MeasureData       bool          `json:"deep,omitempty"`        // Look: measure the data
-	VerifyNewestCopy  bool          `json:"verify,omitempty"`      // Look: measure the newest generation
-	ListRestorePoints bool          `json:"list,omitempty"`        // Look: check all generations, and list what was put aside
-	ListRecords       bool          `json:"records,omitempty"`     // Look: name all records that the host knows
-	SizesOnly         bool          `json:"sizes_only,omitempty"`  // Locate: tell only the path and the size
-	SplitAt           time.Time     `json:"split_at,omitzero"`     // Look: also list the namespace's generations until then
-	ProbeFence        bool          `json:"fence,omitempty"`       // Look: try whether the kernel can silence pods
-	CheckUse          bool          `json:"check_use,omitempty"`   // Look: tell whether the data was used since Activate
-	SameDiskAs        string        `json:"near,omitempty"`        // Look: a new directory goes to the disk that has this path
-	Eviction          []string      `json:"eviction,omitempty"`    // Look: the kubelet's thresholds for free disk space, such as 5% or 1Gi
-	HostPaths         []string      `json:"host_paths,omitempty"`  // Look: tell which of these exist
-	Data              Layout        `json:"data,omitzero"`         // Make
-	Ticket            string        `json:"ticket,omitempty"`      // names one transfer, or one activation
-	Pods              []string      `json:"pods,omitempty"`        // Give: the UIDs of those to pause; Terminate: to end; Release: of those that may stay
-	Grace             time.Duration `json:"grace,omitempty"`       // Terminate: until SIGKILL; 0 = Kubernetes' default
-	PauseLimit        time.Duration `json:"pause_limit,omitempty"` // Give
-	Trace             bool          `json:"trace,omitempty"`       // Give, Attest and Store: more copies will follow, so the writes are traced
-	Share             mirror.Share  `json:"share,omitzero"`        // Attest
-	SendNewestCopy    bool          `json:"copied,omitempty"`      // Give: the newest generation, in the place of the data
-	From              string        `json:"from,omitempty"`        // Take, Back and Verify: the host that gives
-	Source            Facts         `json:"source,omitzero"`       // Take and Back: what that has reported
-	Copy              *Copy         `json:"copy,omitempty"`        // Keep; Retire and Digest: what the data should equal; Look: the data as it is now
-	StageForMove      bool          `json:"stage,omitempty"`       // Keep: Activate will follow, so prepare the data
-	StageForFailover  bool          `json:"stand_by,omitempty"`    // Keep: Activate may follow at any time
-	KeepPrevious      bool          `json:"keep_last,omitempty"`   // Keep: the generation before the new one is no longer transient
-	Until             time.Time     `json:"until,omitzero"`        // the last generation until then is listed by Look, and does not expire by Keep
-	Number            int           `json:"number,omitempty"`      // Activate and Look: the generation; 0 = the newest
-	Aside             string        `json:"aside,omitempty"`       // Activate, Digest and Look: a key of [Facts.Asides], in the place of a generation
-	InPlace           bool          `json:"in_place,omitempty"`    // Activate: without room, the other generations may be deleted
-	OnlyIfEmpty       bool          `json:"unused,omitempty"`      // Purge: only if it has no file
-	Version           string        `json:"version,omitempty"`     // Pack: of the application
-	State             *State        `json:"state,omitempty"`       // Store
-	Names             []string      `json:"names,omitempty"`       // Hold and Unhold
-	Claims            []Claim       `json:"claims,omitempty"`      // the steps for a namespace; Look, Activate and PutBack
+	MeasureData       bool          `json:"deep,omitempty"`         // Look: measure the data
+	VerifyNewestCopy  bool          `json:"verify,omitempty"`       // Look: measure the newest generation
+	ListRestorePoints bool          `json:"list,omitempty"`         // Look: check all generations, and list what was put aside
+	ListRecords       bool          `json:"records,omitempty"`      // Look: name all records that the host knows
+	SizesOnly         bool          `json:"sizes_only,omitempty"`   // Locate: tell only the path and the size
+	SplitAt           time.Time     `json:"split_at,omitzero"`      // Look: also list the namespace's generations until then
+	ProbeFence        bool          `json:"fence,omitempty"`        // Look: try whether the kernel can silence pods
+	CheckUse          bool          `json:"check_use,omitempty"`    // Look: tell whether the data was used since Activate
+	SameDiskAs        string        `json:"near,omitempty"`         // Look: a new directory goes to the disk that has this path
+	Eviction          []string      `json:"eviction,omitempty"`     // Look: the kubelet's thresholds for free disk space, such as 5% or 1Gi
+	HostPaths         []string      `json:"host_paths,omitempty"`   // Look: tell which of these exist
+	Data              Layout        `json:"data,omitzero"`          // Make
+	Ticket            string        `json:"ticket,omitempty"`       // names one transfer, or one activation
+	Pods              []string      `json:"pods,omitempty"`         // Give: the UIDs of those to pause; Terminate: to end; Release: of those that may stay
+	Grace             time.Duration `json:"grace,omitempty"`        // Terminate: until SIGKILL; 0 = Kubernetes' default
+	PauseLimit        time.Duration `json:"pause_limit,omitempty"`  // Give
+	Trace             bool          `json:"trace,omitempty"`        // Give, Attest and Store: more copies will follow, so the writes are traced
+	Share             mirror.Share  `json:"share,omitzero"`         // Attest
+	Recheck           []string      `json:"recheck,omitempty"`      // Give: see [mirror.Source.Recheck]
+	SendNewestCopy    bool          `json:"copied,omitempty"`       // Give: the newest generation, in the place of the data
+	From              string        `json:"from,omitempty"`         // Take, Back and Verify: the host that gives
+	Source            Facts         `json:"source,omitzero"`        // Take and Back: what that has reported
+	Copy              *Copy         `json:"copy,omitempty"`         // Keep; Retire and Digest: what the data should equal; Look: the data as it is now
+	StageForMove      bool          `json:"stage,omitempty"`        // Keep: Activate will follow, so prepare the data
+	StageForFailover  bool          `json:"stand_by,omitempty"`     // Keep: Activate may follow at any time
+	KeepPrevious      bool          `json:"keep_last,omitempty"`    // Keep: the generation before the new one is no longer transient
+	PreviousDamaged   bool          `json:"last_damaged,omitempty"` // Keep: the generation before the new one counts as altered
+	Disputed          int           `json:"disputed,omitempty"`     // this generation is listed by Look, and not deleted by Take and Keep
+	Until             time.Time     `json:"until,omitzero"`         // the last generation until then is listed by Look, and does not expire by Keep
+	Number            int           `json:"number,omitempty"`       // Activate and Look: the generation; 0 = the newest
+	Aside             string        `json:"aside,omitempty"`        // Activate, Digest and Look: a key of [Facts.Asides], in the place of a generation
+	InPlace           bool          `json:"in_place,omitempty"`     // Activate: without room, the other generations may be deleted
+	OnlyIfEmpty       bool          `json:"unused,omitempty"`       // Purge: only if it has no file
+	Version           string        `json:"version,omitempty"`      // Pack: of the application
+	State             *State        `json:"state,omitempty"`        // Store
+	Names             []string      `json:"names,omitempty"`        // Hold and Unhold
+	Claims            []Claim       `json:"claims,omitempty"`       // the steps for a namespace; Look, Activate and PutBack
 }
 
 // Facts describes a host for an application.

@@ -264,8 +264,9 @@ func (t *task) commitCopy(ctx context.Context) error {
 		return errors.New("the copy that was fetched is not there any more")
 	}
 	base := t.findStagedBase(ctx, copies) // Ask now: finish changes the history.
-	if parent := copies.parent(); parent != nil && t.args.KeepPrevious {
-		parent.Transient = false
+	if parent := copies.parent(); parent != nil {
+		parent.Transient = parent.Transient && !t.args.KeepPrevious
+		parent.Altered = parent.Altered || t.args.PreviousDamaged
 	}
 	if err := copies.finish(ctx, generationInfo{Copy: *t.args.Copy, Shape: marker.Shape, Ticket: marker.Ticket}); err != nil {
 		return err

@@ -9,7 +9,7 @@ import (
 // newSource returns the sending end for a directory. With args.Trace it has the kernel's help in finding changed blocks.
 // end takes the token of the transfer, and returns the values of [Copy.Traced] and [Copy.FullRead].
 func (t *task) newSource(dir string) (source mirror.Source, end func(token uint64) (bool, string)) {
-	source = mirror.Source{Dir: dir, MountID: t.host.mountID(dir)}
+	source = mirror.Source{Dir: dir, MountID: t.host.mountID(dir), Recheck: t.args.Recheck}
 	if !t.args.Trace || t.host.Traces == nil {
 		return source, func(uint64) (bool, string) { return false, "" }
 	}

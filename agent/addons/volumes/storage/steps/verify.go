@@ -15,6 +15,10 @@ import (
 // Verified is the result of [Verify].
 type Verified struct {
 	Damaged string `json:"damaged,omitempty"` // a file that differs, relative to the workload's directory
+	// Disputed is the generation that differs from the data in File, if nothing shows which of the two is damaged. It
+	// is then not repaired.
+	Disputed int    `json:"disputed,omitempty"`
+	File     string `json:"file,omitempty"` // relative to the data
 }
 
 // attest compares args.Share of the live data with the copy on the host that runs verify.
@@ -43,7 +47,7 @@ func (t *task) attest(ctx context.Context) error {
 }
 
 // verify compares a share of the newest copy with the live data on args.From, and with the staged directory. It writes
-// only if they differ: the next copy is then due, and compares all content.
+// only if they differ.
 func (t *task) verify(ctx context.Context) (any, error) {
 	gen, err := t.pinNewest(ctx)
 	if err != nil {
@@ -71,20 +75,30 @@ func (t *task) verify(ctx context.Context) (any, error) {
 	return t.distrust(ctx, gen, found)
 }
 
-// distrust discards what lets transfers and failovers take a damaged directory as sound.
-func (t *task) distrust(ctx context.Context, gen *generation, found mirror.Damage) (Verified, error) {
+// distrust acts on a difference. Of the data, the copy and the staged directory, one that differs from the other two is
+// damaged, and the next copy repairs it unless it is the data. Without a staged directory the damaged one is not known.
+func (t *task) distrust(ctx context.Context, gen *generation, found mirror.Damage) (result Verified, err error) {
 	if _, err := t.awaitLock(ctx, dataLock); err != nil {
-		return Verified{}, err
+		return result, err
 	}
-	gen.Settled = false
-	if found.Mirror != "" { // The staged directory may well be sound, and stays ready until the repair.
+	before := gen.generationInfo
+	inCopy := filepath.Join("copies", strconv.Itoa(gen.number), "data", found.Mirror)
+	if found.Mirror != "" && (found.Mirror == found.Duplicate || offDispute) { // The staged directory stays ready until the repair.
+		gen.Settled = false
 		gen.Altered = true
-		path := filepath.Join("copies", strconv.Itoa(gen.number), "data", found.Mirror)
-		return Verified{Damaged: path}, errors.Join(os.RemoveAll(gen.path(stampsFile)), gen.save())
+		return Verified{Damaged: inCopy}, errors.Join(os.RemoveAll(gen.path(stampsFile)), gen.save())
 	}
-	if !exists(t.stagedDir()) { // A failover has made it the data meanwhile.
-		return Verified{}, nil
+	if found.Duplicate != "" && exists(t.stagedDir()) { // Otherwise a failover has made it the data meanwhile.
+		gen.Settled = false
+		result.Damaged = filepath.Join(filepath.Base(t.stagedDir()), found.Duplicate)
+		err = t.markStagedIncomplete()
 	}
-	path := filepath.Join(filepath.Base(t.stagedDir()), found.Duplicate)
-	return Verified{Damaged: path}, errors.Join(t.markStagedIncomplete(), gen.save())
+	if found.Mirror != "" { // The stamps stay, so later transfers pass over the difference.
+		gen.Transient = false
+		result = Verified{Damaged: inCopy, Disputed: gen.number, File: found.Mirror}
+	}
+	if gen.generationInfo != before {
+		err = errors.Join(err, gen.save())
+	}
+	return result, err
 }
