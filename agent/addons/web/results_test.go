@@ -175,7 +175,9 @@ func TestPageOffersTheChoiceAfterAFailover(t *testing.T) {
 	c.Press("Close")
 	c.Press("Keep the present data of all")
 	c.has("dialog strong", "\u2068photos\u2069 and \u2068wiki\u2069")
-	c.Press("Cancel")
+	c.change(func() { c.status.Workloads.Losses[1].Host = "pi2" }) // Another loss, which the dialog has not shown.
+	c.See("this plan no longer holds")
+	c.Press("Close")
 	c.Press("Volumes")
 	c.See("It lacks its last writes on pi3.")
 	c.has(".volumes h2", "photos")

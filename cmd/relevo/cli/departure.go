@@ -29,10 +29,11 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, declaredO
 		}
 		node = s.Node
 	}
-	if declaredOff {
-		apps = api.Apps{Apps: slices.DeleteFunc(apps.WithNamespaces(), func(app api.App) bool { return app.Board == node })}
+	warningsOf := func(apps api.Apps) []string {
+		covered := func(app api.App) bool { return declaredOff && app.Board == node }
+		return api.Apps{Apps: slices.DeleteFunc(apps.WithNamespaces(), covered)}.WarnWithout(node)
 	}
-	warnings := apps.WarnWithout(node)
+	warnings := warningsOf(apps)
 	if len(warnings) == 0 {
 		return nil
 	}
@@ -40,11 +41,27 @@ func confirmDeparture(ctx context.Context, c *api.Client, node string, declaredO
 		d.Say("Warning: %s", sanitize.Printable(warning))
 	}
 	yes, err := d.Insisted("Continue nevertheless")
-	if err != nil || yes {
+	if err != nil {
 		return err
 	}
-	return errors.New("nothing was changed: move the applications as advised above, or add --yes")
+	if !yes {
+		return errors.New("nothing was changed: move the applications as advised above, or add --yes")
+	}
+	if d.Yes {
+		return nil
+	}
+	if apps, err = c.Apps(ctx); err != nil {
+		return err
+	}
+	// The owner may have followed the advice meanwhile, so fewer warnings are no change.
+	if slices.ContainsFunc(warningsOf(apps), func(warning string) bool { return !slices.Contains(warnings, warning) }) {
+		return errPlanChanged
+	}
+	return nil
 }
+
+// errPlanChanged ends a command whose plan has no digest, and no longer holds when its question is answered.
+var errPlanChanged = errors.New("nothing was changed, as the cluster has changed since the plan was shown: type the command again")
 
 // checkReplacement warns if a lost member, which a new host is to replace, may have the newest data. It only warns,
 // since the same token lets the member itself join again. It reports whether `relevo deploy k3s` can set up the new host.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"relevo.dev/relevo/agent/api"
@@ -56,5 +57,22 @@ func TestDepartureWarnings(t *testing.T) {
 		if err := confirmDeparture(t.Context(), client, "", false, d); (err == nil) != continues {
 			t.Errorf("after the reply %q: %v", reply, err)
 		}
+	}
+}
+
+func TestApplicationThatArrivesDuringTheQuestion(t *testing.T) {
+	var asked atomic.Int32
+	apps := server.Answer(api.PathApps, func(context.Context) (api.Apps, error) {
+		all := []api.App{{Name: "gitea", State: api.AppRunning, Board: "n6", CopyBoard: "n5"}}
+		if asked.Add(1) > 1 { // It has failed over.
+			all[0].Board, all[0].CopyBoard = "n5", ""
+		}
+		return api.Apps{Apps: all}, nil
+	})
+	client := api.NewClient(apitest.Serve(t, server.Config{Source: &fake{status: okStatus()}, Questions: []server.Question{apps}}))
+	defer client.Close()
+	d := setup.Dialogue{In: bufio.NewReader(strings.NewReader("yes\n")), Out: io.Discard}
+	if err := confirmDeparture(t.Context(), client, "n5", false, d); err == nil || !strings.Contains(err.Error(), "since the plan was shown") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -43,13 +43,19 @@ func (w reactingWriter) Write(p []byte) (int, error) {
 type recordingAgent struct {
 	*fake
 	ordered bool
+	worse   bool // its plans have a further warning
 }
 
 func (r *recordingAgent) Do(ctx context.Context, o api.Order) (api.Done, error) {
 	r.mu.Lock()
 	r.ordered = r.ordered || !o.DryRun
+	worse := r.worse
 	r.mu.Unlock()
-	return r.fake.Do(ctx, o)
+	done, err := r.fake.Do(ctx, o)
+	if worse && done.Plan != nil {
+		done.Plan.Add(api.Finding{Check: "data", Result: api.FindingWarning, What: "n4 has a newer replica"})
+	}
+	return done, err
 }
 
 // TestQuestionAtTerminal: only a whole line answers a question, and a script is asked none.
@@ -60,6 +66,7 @@ func TestQuestionAtTerminal(t *testing.T) {
 	for name, tt := range map[string]struct {
 		flags, typed   string
 		signal, hangUp bool
+		worse          bool   // the plan changes during the question
 		want           string // in the error; "" = it is carried out
 	}{
 		"an answer":               {typed: "n1 n3\n"},
@@ -67,6 +74,7 @@ func TestQuestionAtTerminal(t *testing.T) {
 		"a signal, then Enter":    {signal: true, typed: "n1 n3\n", want: "no answer"},
 		"the end of the input":    {typed: "\x04", want: "no answer"},
 		"half a line, and an end": {typed: "n1 n3\x04\x04", want: "no answer"},
+		"another plan by then":    {typed: "n1 n3\n", worse: true, want: "since the plan was shown"},
 		"a hang-up":               {hangUp: true, want: "no answer"},
 		"JSON":                    {flags: "-o json", want: "--lost n1,n3 --yes"},
 		"--yes":                   {flags: "--yes --lost n1,n3"},
@@ -75,7 +83,11 @@ func TestQuestionAtTerminal(t *testing.T) {
 			keyboard, terminal := openTerminal(t)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
+			agent := &recordingAgent{fake: &fake{status: okStatus()}}
 			out := reactingWriter{func() {
+				agent.mu.Lock()
+				agent.worse = tt.worse
+				agent.mu.Unlock()
 				if tt.signal {
 					cancel()
 				}
@@ -84,7 +96,6 @@ func TestQuestionAtTerminal(t *testing.T) {
 					keyboard.Close()
 				}
 			}}
-			agent := &recordingAgent{fake: &fake{status: okStatus()}}
 			var errs strings.Builder
 			a := &App{stdin: terminal, Stdout: out, Stderr: &errs, Now: time.Now, Env: func(string) string { return "" }}
 			code := Run(ctx, strings.Fields("recover --wait 0 --socket "+serve(t, agent)+" "+tt.flags), a)

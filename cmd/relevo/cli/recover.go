@@ -78,6 +78,9 @@ func newRecoverCommand(a *App) *cobra.Command {
 			if lost, err = askLostNames(a.Dialogue(cmd), plan.Lost); err != nil {
 				return Result{}, err
 			}
+			if err := checkRecoveryHolds(cmd.Context(), c, req, plan); err != nil {
+				return Result{}, err
+			}
 		}
 		slices.Sort(lost)
 		req.To = strings.Join(lost, ",")
@@ -101,6 +104,20 @@ func planRecovery(ctx context.Context, c *api.Client, req api.Order) (api.Done, 
 			"upgrade relevo here, then `sudo systemctl restart relevo`")
 	}
 	return done, nil
+}
+
+// checkRecoveryHolds fails if the recovery would now have another master than shown, or a check another result. Either
+// may mean that it loses writes of which the operator was not told. The sentences are not compared, since they have ages.
+func checkRecoveryHolds(ctx context.Context, c *api.Client, req api.Order, shown api.Plan) error {
+	now, err := planRecovery(ctx, c, req)
+	if err != nil {
+		return err
+	}
+	sameResult := func(a, b api.Finding) bool { return a.Check == b.Check && a.Result == b.Result && a.Do == b.Do }
+	if now.Plan.To != shown.To || now.Plan.Term != shown.Term || !slices.EqualFunc(now.Plan.Checks, shown.Checks, sameResult) {
+		return errPlanChanged
+	}
+	return nil
 }
 
 // runRecovery sends the confirmed recovery request. If the plan has a new master, it waits for it and prints what the

@@ -163,3 +163,18 @@ func TestCheckAndFindData(t *testing.T) {
 		t.Errorf("the file of an application in the place of a backup: %v", err)
 	}
 }
+
+// A restore reads its file once for the plan, and again when that is confirmed.
+func TestFileThatIsReplacedAfterItsCheck(t *testing.T) {
+	path := t.TempDir() + "/latest.tar.gz"
+	file := &File{Path: path, Progress: silent{}}
+	for i, content := range []string{"the backup that was shown", "a later one"} {
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		err := file.Read(t.Context(), "reading", func(io.Reader) error { return nil })
+		if refused := err != nil && strings.Contains(err.Error(), "has changed"); refused != (i == 1) {
+			t.Errorf("%s: %v", content, err)
+		}
+	}
+}

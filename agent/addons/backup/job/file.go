@@ -29,9 +29,11 @@ type File struct {
 	Progress Progress
 
 	Encrypted bool // Read finds that out
+
+	first os.FileInfo // as the first Read under this name has found it
 }
 
-// Read calls use with the bare archive.
+// Read calls use with the bare archive. It refuses a file that has changed since its first call, of which a plan has told.
 func (f *File) Read(ctx context.Context, step string, use func(bare io.Reader) error) error {
 	file, err := os.Open(f.Path)
 	if err != nil {
@@ -44,6 +46,11 @@ func (f *File) Read(ctx context.Context, step string, use func(bare io.Reader) e
 	}
 	if fi.IsDir() {
 		return fmt.Errorf("%s is a folder: `sudo relevo backup list %[1]s` shows the backups in it", f.Path)
+	}
+	if f.first == nil || f.first.Name() != fi.Name() { // A backup that is being written gets its name in between.
+		f.first = fi
+	} else if f.first.Size() != fi.Size() || !f.first.ModTime().Equal(fi.ModTime()) {
+		return fmt.Errorf("%s has changed since it was checked: type the command again", f.Path)
 	}
 	f.Progress.Step(step)
 	bare, encrypted, err := archive.Unseal(&counter{ctx: ctx, r: file, total: fi.Size(), progress: f.Progress}, f.Keys)

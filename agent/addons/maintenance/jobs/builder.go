@@ -37,7 +37,10 @@ func (j *Builder) Seal() api.Job {
 	h := sha256.New()
 	fmt.Fprintln(h, j.Verb, j.Version, j.From, j.VIP, j.PodNetwork, j.ServiceNetwork)
 	for _, b := range j.Boards {
-		fmt.Fprintln(h, b.Node, b.Role, b.Goes)
+		fmt.Fprintln(h, b.Node, b.Role, b.Goes, b.Files)
+		for _, service := range b.Services {
+			fmt.Fprintln(h, service.Name, service.To != "") // whether it stays up
+		}
 	}
 	for _, s := range j.Steps {
 		fmt.Fprintln(h, s.Node, s.Name)

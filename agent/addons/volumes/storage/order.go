@@ -239,6 +239,9 @@ func (d *Draft) summarise() {
 		d.Request.Verb, d.Request.App, release.Sum, d.Plan.Board, d.Plan.CopyBoard,
 		d.Plan.Makes, d.Plan.ByHand, d.Plan.Goes, d.Plan.Steps, d.Plan.Moves,
 	}
+	if len(d.Plan.Goes) > 0 { // A later installation has the same names, and other data.
+		d.ActsOn(d.stored.uid)
+	}
 	if offShownCopy {
 		d.subjects = nil
 		d.choice = ""

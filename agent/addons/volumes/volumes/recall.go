@@ -113,6 +113,7 @@ func (r *recall) planFromDirectories(ctx context.Context, source plan.HostInfo, 
 		if err := r.add(ctx, former, former.ReturnedPath); err != nil {
 			return err
 		}
+		r.ActsOn(former.Name + " " + former.At.UTC().String())
 		r.Warn("the claim " + former.Name + " gets all that it had when it was deleted, " +
 			api.Age(r.Hosts.Now().Sub(former.At)) + " ago; what was written since is set aside")
 		r.Plan.Stays = append(r.Plan.Stays, former.ReturnedPath+" on "+source.Host+", in the Released PersistentVolume "+originalVolume(former.Claim).Metadata.Name)

@@ -83,6 +83,12 @@ function withdrawIf(hasChanged, title, again) {
   };
 }
 
+// whileSame withdraws the present dialog as soon as read returns something else. It is for an order that names no subject.
+export function whileSame(title, read) {
+  const shown = JSON.stringify(read());
+  live = () => JSON.stringify(read()) !== shown && present(title, h('p', {role: 'alert'}, t('plan.changed')));
+}
+
 const essence = ({plan, app, job, protection}) => JSON.stringify(plan ? [plan.possible, plan.from] : [(app ?? job ?? protection).digest, !(app ?? job)?.obstacles]);
 
 // planned passes the plan of an order to then, which presents it, and a function that gives the order as planned.
@@ -215,6 +221,13 @@ function acceptLosses(title) {
   const others = affected.filter(w => w.lacks_writes && !losses.some(loss => loss.app === w.app));
   const names = [...new Set([...losses.map(loss => recordTitle(loss.app)), ...others.map(w => w.title)])];
   present(title, [names.length > 0 && h('p', h('strong', list(names.map(apart)))), h('p', t('about.accept-loss'))], () => order(title, {verb: 'accept-loss'}));
+  whileSame(title, () => known.status.workloads?.losses?.map(loss => [loss.app, loss.host]));
+}
+
+// Lost writes may be pruned once they are acknowledged.
+function acknowledge(title) {
+  plain('acknowledge')(title);
+  whileSame(title, () => known.status.problems.filter(p => p.code.startsWith('writes-lost')).map(p => [p.host, p.values]));
 }
 
 const backupTones = {running: 'main', good: 'ok', incomplete: 'warning'};
@@ -259,7 +272,7 @@ const actions = {
   switchover: ['operator', switchover],
   pause: ['operator', plain('pause', () => reason(true))],
   resume: ['operator', plain('resume', () => reason(false), () => known.status.pause)],
-  acknowledge: ['operator', plain('acknowledge')],
+  acknowledge: ['operator', acknowledge],
   'accept-loss': ['operator', acceptLosses],
   rehearse: ['operator', rehearse],
   invite: ['admin', invite],

@@ -4,7 +4,7 @@ import {h} from './dom.js';
 import {t, apart, date} from './words.js';
 import {known, may} from './cluster.js';
 import {button, recordTitle} from './parts.js';
-import {order, present} from './actions.js';
+import {order, present, whileSame} from './actions.js';
 import {goBack} from './install.js';
 
 const mostOpen = 3;
@@ -24,7 +24,10 @@ export function choice(loss) {
     const head = `${label}: ${name}`;
     return button(label, () => begin(head, label), {'aria-label': head});
   }
-  const keep = (head, label) => present(head, [h('p', keeps), h('p', t('loss.keep.kept', values))], () => order(head, {verb: 'accept-loss', to: loss.app}), label);
+  function keep(head, label) {
+    present(head, [h('p', keeps), h('p', t('loss.keep.kept', values))], () => order(head, {verb: 'accept-loss', to: loss.app}), label);
+    whileSame(head, () => lossesOf(other => other.app === loss.app).map(other => other.host));
+  }
   const back = head => goBack(head, loss, [h('p', returns), h('p', t('loss.back.kept'))]);
   return h('div.stack', h('p', keeps), h('div.row', may('operator') && offer(t('action.keep'), keep)),
     h('p', returns, !loss.copy && [' ', t('loss.back.later', values)]), h('div.row', loss.copy && may('admin') && offer(t('action.back', values), back)));

@@ -114,3 +114,18 @@ func TestRebootWarnsOfServiceThatStartsEmpty(t *testing.T) {
 		t.Errorf("with upgraded candidates the warnings are %q", warnings)
 	}
 }
+
+func TestDigestTellsWhetherAServiceStaysUp(t *testing.T) {
+	digest := func(service api.Departure) string {
+		c := shelf(nil)
+		c.Services = []api.Departure{service}
+		return Reboots(c, api.UpdateSpec{}, "b").Digest
+	}
+	moves := digest(api.Departure{Name: "wiki", From: "b", To: "c"})
+	if moves == digest(api.Departure{Name: "wiki", From: "b", Why: "c is off"}) {
+		t.Error("a plan in which the service moves confirms one in which it is down")
+	}
+	if moves != digest(api.Departure{Name: "wiki", From: "b", To: "d"}) {
+		t.Error("another second host withdraws the plan")
+	}
+}

@@ -148,7 +148,14 @@ func (k fakeKube) put(path string, object, into any) error {
 	convert(object, &o)
 	_, namespace, _ := strings.Cut(path, "/namespaces/")
 	namespace, _, _ = strings.Cut(namespace, "/")
-	maps.Copy(o["metadata"].(map[string]any), folder.Object{"uid": path, "namespace": namespace, "resourceVersion": fmt.Sprint(k.next())})
+	version, uid := fmt.Sprint(k.next()), path
+	if strings.Contains(path, "/configmaps/") { // A record that is made anew is another one.
+		uid += version
+		if present := k.Objects[path]; present != "" {
+			uid = peek[storage.ConfigMap](k.world, present).Metadata.UID
+		}
+	}
+	maps.Copy(o["metadata"].(map[string]any), folder.Object{"uid": uid, "namespace": namespace, "resourceVersion": version})
 	if path == deploymentPath && k.Objects[path] == "" {
 		k.Replicas = 1
 	}

@@ -138,3 +138,24 @@ func TestCopyBeforeEmptyingIsNotThinned(t *testing.T) {
 		o.restoresAs("", good)
 	})
 }
+
+func TestPurgeOfAnotherInstallation(t *testing.T) {
+	scenario(t, func(o *operator) {
+		p, _ := o.types("app purge notes --dry-run")
+		o.must("app purge notes")
+		o.written, o.copied = "", ""
+		o.must("app install notes --on n2 --copy-on n3")
+		o.refused("app purge notes --digest "+p.Digest, "something has changed")
+	})
+}
+
+func TestRecallOfOtherEarlierData(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.must("volume protect notes --copy-on n3")
+		o.reinstall("n2", 0)
+		p, _ := o.types("volume restore notes --copy earlier --dry-run")
+		o.types("workloads accept-loss notes")
+		o.reinstall("n2", 0)
+		o.refused("volume restore notes --copy earlier --digest "+p.Digest, "something has changed")
+	})
+}
