@@ -35,3 +35,11 @@ func (c Code) Passes() bool {
 	return strings.HasSuffix(string(c), ".wait") ||
 		slices.Contains([]Code{CodeMasterChanging, CodeBoardRestarts, CodeVoteSuspended, CodeCAWaits}, c)
 }
+
+// Persists reports whether a problem of this kind follows from what one host has stored, and so holds while that is off.
+func (c Code) Persists() bool {
+	return slices.Contains([]Code{
+		CodeWritesLost, CodeDeployHalf, CodeUndoHalf, CodeUpdateHalf, CodeUpdateSkipped,
+		CodeBackupKey, CodeBackupUndecided, CodeBackupLacksData, CodeBackupFailed, CodeBackupDamaged, CodeBackupUnstartable, CodeBackupUnproven,
+	}, c)
+}

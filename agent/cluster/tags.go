@@ -28,6 +28,7 @@ const (
 	TagNotify        = "no" // flags and digests of package notify
 	TagBackups       = "b"  // version of the expectation of package backup
 	TagBackupKeys    = "bk" // digest of the generated keys for backups that it holds
+	TagProblems      = "x"  // digest of its problems that persist while it is off
 	TagCloudy        = "y"  // address:port of this host in Cloudy's ring
 	TagReplicaAge    = "l"  // api.CopyAge of a standby
 	TagTrust         = "k"  // Roster.Version

@@ -28,6 +28,7 @@ type Notifier struct {
 	hooksNote string
 	monitor   *health.Monitor
 	timeline  *timeline.Log
+	measured  chan struct{} // see Measured
 
 	// nodeErr is why conditions are not written to Kubernetes; nil or "" = they are.
 	nodeErr atomic.Pointer[string]
@@ -40,7 +41,16 @@ type Notifier struct {
 // New makes a Notifier. h is nil where no hook may run. hooksNote replaces the path [HooksNote]; "" = it does not.
 func New(c *cluster.Directory, h *hooks.Runner, hooksNote string, m *health.Monitor, t *timeline.Log) *Notifier {
 	c.SetTag(cluster.TagHealth, health.Digest(m.Conditions()))
-	return &Notifier{cluster: c, node: c.Config.Node, log: c.Log, hooks: h, hooksNote: cmp.Or(hooksNote, HooksNote), monitor: m, timeline: t}
+	return &Notifier{
+		cluster:   c,
+		node:      c.Config.Node,
+		log:       c.Log,
+		hooks:     h,
+		hooksNote: cmp.Or(hooksNote, HooksNote),
+		monitor:   m,
+		timeline:  t,
+		measured:  make(chan struct{}, 1),
+	}
 }
 
 // Run measures this host, and passes on what changes, until ctx ends.

@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/health"
 )
 
@@ -29,7 +30,12 @@ func (n *Notifier) healthChanged(_ health.Report, changes []health.Change) {
 		}
 	}
 	n.cluster.SetTag(cluster.TagHealth, health.Digest(n.monitor.Conditions()))
+	wait.Wake(n.measured)
 }
+
+// Measured returns a channel, for one reader, that delivers after each measurement of this host. Work that follows it needs
+// no wake-up of its own.
+func (n *Notifier) Measured() <-chan struct{} { return n.measured }
 
 // tellCondition tells the hooks that a condition of this host begins, or is certainly over. While
 // it is unknown, there is nothing to tell.

@@ -11,11 +11,11 @@ import (
 // checkBoardEvery is long, since the board changes at a reboot or when somebody works on it.
 const checkBoardEvery = time.Hour
 
-// Run repeats those checks of `relevo doctor` that cost little. The status of all members shows what
+// checkBoard repeats those checks of `relevo doctor` that cost little. The status of all members shows what
 // they find wrong.
-func (r *Reporter) Run(ctx context.Context) error {
+func (r *Reporter) checkBoard(ctx context.Context) {
 	if r.cluster.Simulated {
-		return nil
+		return
 	}
 	c := r.cluster.Config
 	t := time.NewTicker(checkBoardEvery)
@@ -30,7 +30,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 		r.boardFindings.Store(&wrong)
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-t.C:
 		}
 	}

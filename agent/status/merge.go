@@ -29,6 +29,7 @@ type observations struct {
 	members       []gossip.Member
 	nodes         []kubeNode // none = not known
 	ownProblems   []api.Problem
+	remembered    map[string]hostProblems  // by member
 	clocks        map[string]time.Duration // how far ahead those members are whose clock is far from the others
 	restarting    []string                 // members that reboot on purpose
 	knocks        knocks
@@ -62,6 +63,7 @@ func (r *Reporter) observe(ctx context.Context, patience patience) observations 
 		failed:      failed,
 		members:     r.cluster.KnownMembers(),
 		ownProblems: answers[r.node].Problems,
+		remembered:  r.remembered.Load().Hosts,
 	}
 	for _, m := range in.members {
 		if !in.hasAnswered(m.Node) && r.cluster.ExcusedAbsence(m).Reason == cluster.HostReboots {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/avahi"
 )
@@ -44,11 +45,16 @@ func (r *Reporter) ownProblems() []api.Problem {
 			f.unannounced = append(f.unannounced, p)
 		}
 	}
-	var out []api.Problem
+	return append(r.featureProblems(), f.problems()...)
+}
+
+// featureProblems returns what the features report. It gossips a digest of the problems that the others have to remember.
+func (r *Reporter) featureProblems() (problems []api.Problem) {
 	for _, feature := range r.parts.Features.Problems {
-		out = append(out, feature.Problems()...)
+		problems = append(problems, feature.Problems()...)
 	}
-	return append(out, f.problems()...)
+	r.cluster.SetTag(cluster.TagProblems, digestOf(persistent(problems)))
+	return problems
 }
 
 func (f faults) problems() []api.Problem {

@@ -73,6 +73,7 @@ func (in observations) problems(s api.Status) []api.Problem {
 	}
 	out = in.withoutRepeatedUnits(out)
 	out = append(out, in.reportedProblems()...)
+	out = append(out, in.rememberedProblems()...)
 	backupProblems(&out, s.Workloads)
 	if in.missingWriter != nil {
 		out = append(out, in.missingWriter.Problems...)

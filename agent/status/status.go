@@ -5,11 +5,12 @@
 // members and merges them with what this host knows. It believes a member about that member alone.
 // Only the holder of the lease tells about its lease, and only the arbiter about a failover.
 //
-// The package decides and changes nothing. Answers go out through the API and to the other members.
+// The package decides nothing, and stores only the problems that others have reported (remembered.go). Answers go out through the API and to the other members.
 package status
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 
 	"relevo.dev/relevo/agent/api"
@@ -39,6 +40,8 @@ type Reporter struct {
 
 	// boardFindings holds what the last check of the board found wrong; nil = not checked yet.
 	boardFindings atomic.Pointer[[]api.Finding]
+
+	remembered atomic.Pointer[problemMemory] // never changed in place
 
 	alike atomic.Pointer[alikeValues]
 
@@ -112,7 +115,18 @@ type (
 
 // New makes a Reporter. h is nil on a host that is no candidate.
 func New(c *cluster.Directory, h *host.Host, p Parts) *Reporter {
-	return &Reporter{parts: p, cluster: c, node: c.Config.Node, host: h}
+	r := &Reporter{parts: p, cluster: c, node: c.Config.Node, host: h}
+	r.remembered.Store(r.loadMemory())
+	return r
+}
+
+// Run checks the board, and remembers the problems of the other members, until ctx ends.
+func (r *Reporter) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	wg.Go(func() { r.checkBoard(ctx) })
+	wg.Go(func() { r.rememberProblems(ctx) })
+	wg.Wait()
+	return nil
 }
 
 // Services lists what the cluster and the domains that it knows offer, and what is wrong with it.

@@ -32,7 +32,7 @@ var fileFaults = []struct {
 var trustFiles = []string{"pki/ca.crt", "pki/node.crt", "pki/node.key", "gossip.key", "trust.json"}
 
 // featureFiles exist only once a feature was used, so a case makes its own.
-var featureFiles = []string{"backups.json", "backups-expected.json", "deploy.json", "domains.json", "job.json", "losses.json", "notify.json", "notify-sent.json", "update.json", "vip.json"}
+var featureFiles = []string{"backups.json", "backups-expected.json", "deploy.json", "domains.json", "job.json", "losses.json", "notify.json", "notify-sent.json", "problems.json", "update.json", "vip.json"}
 
 // snapshotFiles exist only after many entries of raft, which take seconds to simulate.
 var snapshotFiles = []string{"raft/snapshots/*/meta.json", "raft/snapshots/*/state.bin"}

@@ -237,3 +237,43 @@ func TestLossUntilAcknowledged(t *testing.T) {
 		}
 	})
 }
+
+// TestLossOutlastsItsHost: the others report lost writes while the only host that knows of them is off.
+func TestLossOutlastsItsHost(t *testing.T) {
+	for name, end := range map[string]func(w *testcluster.World){
+		"until they are acknowledged": func(w *testcluster.World) {
+			bootHosts(w, "n2")
+			w.Ready("n1", 1)
+			w.Host("v3").MustOrder(api.Order{Verb: api.VerbAcknowledge})
+			time.Sleep(30 * time.Second)
+			w.Host("n2").Crash()
+		},
+		"or it is removed": func(w *testcluster.World) {
+			w.Host("v3").MustOrder(api.Order{Verb: api.VerbRemove, To: "n2", Force: true})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+				loseToAbsentStandby(w)
+				bootHosts(w, "m4")
+				time.Sleep(30 * time.Second)
+				w.CutAllPower()
+				others := []string{"n1", "v3", "m4"}
+				bootHosts(w, others...)
+				w.Until(2*time.Minute, "n1 serves", func() bool { return w.Master() == "n1" })
+				for _, name := range others {
+					if p := awaitProblem(w.Host(name), api.CodeWritesLost); !strings.Contains(p.Do, "bring n2 back") {
+						t.Errorf("%s reports %+v", name, p)
+					}
+				}
+				end(w)
+				time.Sleep(time.Minute)
+				for _, name := range others {
+					if p, found := w.Host(name).ProblemWith(api.CodeWritesLost); found {
+						t.Errorf("%s still reports %+v", name, p)
+					}
+				}
+			})
+		})
+	}
+}
