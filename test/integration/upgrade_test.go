@@ -93,7 +93,7 @@ func TestTooOldMemberGetsNoVote(t *testing.T) {
 				reserve = h
 			}
 		}
-		reserve.Agent.Cluster.SetTag(cluster.TagRelease, "")
+		reserve.Agent.Cluster.SetTag(cluster.TagRelease, strconv.Itoa(cluster.Release-2))
 		voter.Crash()
 		time.Sleep(quorum.ReplaceAfter + 2*time.Minute)
 		if n1.IsVoter(reserve.Name) {
