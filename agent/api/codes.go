@@ -35,6 +35,9 @@ const CaseAccepting Case = "accepting"
 // CaseOff is a [CodeFewVoters], [CodeNoFailoverNever] or [CodeWritesUnprotected] whose cure is to switch [Values.Other] on.
 const CaseOff Case = "off"
 
+// CaseAbsent is a [CodeDataOutdated] whose host with the newer data, [Values.Other], does not answer.
+const CaseAbsent Case = "absent"
+
 // CaseFull is a [CodeNoFailoverDisk] or [CodeNoQuorumDisk] with voters whose disks are full, and have not failed.
 const CaseFull Case = "full"
 
@@ -90,6 +93,7 @@ const (
 	CodeDataOutdated     Code = "data-outdated"
 	CodeDataElsewhere    Code = "data-outdated.elsewhere"
 	CodeDataOutdatedWait Code = "data-outdated.wait"
+	CodeWritesHeld       Code = "writes-held"
 	CodeWritesLost       Code = "writes-lost"
 )
 

@@ -116,6 +116,13 @@ type Writes struct {
 	Do          string   `json:"do,omitempty"`     // what helps; "" = it is as it was set up
 	// Flushed is when another program removed the rule that holds the answers, if that was in the last minutes.
 	Flushed time.Time `json:"flushed,omitzero"`
+	Held    *Hold     `json:"held,omitempty"`
+}
+
+// Hold tells that the API does not answer, because a write waits for a disk.
+type Hold struct {
+	Seconds float64 `json:"seconds"` // for which it has waited
+	Why     string  `json:"why"`
 }
 
 // SetSynchronous tells how to turn the synchronous copy on.

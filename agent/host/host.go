@@ -254,15 +254,16 @@ func NewData(cfg Config, extraFiles func() []string) (*replica.Source, *replica.
 		return term, term != 0
 	}
 	source := replica.NewSource(replica.SourceConfig{
-		Datastore: store.own,
-		Cluster:   cfg.ClusterID,
-		Term:      servedTerm,
-		Identity:  cp.Identity,
-		MayMiss:   cp.MayMiss(),
-		Needed:    cp.Needed(),
-		More:      extraFiles,
-		Log:       cfg.Log,
-		Poll:      cfg.Cluster.Simulated,
+		Datastore:   store.own,
+		Cluster:     cfg.ClusterID,
+		Term:        servedTerm,
+		Identity:    cp.Identity,
+		MayMiss:     cp.MayMiss(),
+		Needed:      cp.Needed(),
+		More:        extraFiles,
+		Log:         cfg.Log,
+		Poll:        cfg.Cluster.Simulated,
+		FlushMarker: flushMarker(cfg),
 	})
 	follower := replica.NewFollower(replica.FollowerConfig{
 		Dir:                  filepath.Join(cfg.Config.DataDir, "replica"),
@@ -295,6 +296,14 @@ func NewData(cfg Config, extraFiles func() []string) (*replica.Source, *replica.
 	data.bootRecord = bootRecord{path: filepath.Join(cfg.Config.DataDir, "running"), boot: bootID}
 	data.log = cfg.Log
 	return source, follower, data
+}
+
+// flushMarker returns the file in which an agent tells the next one that a flush of the datastore has failed.
+func flushMarker(cfg Config) string {
+	if cfg.ReplicaJournal == "" {
+		return ""
+	}
+	return filepath.Join(cfg.ReplicaJournal, "flush-failed")
 }
 
 // DatasetOf returns a Dataset that has only its paths. That is enough to read the datastore and the replica without an

@@ -94,8 +94,10 @@ type Source interface {
 	Run(ctx context.Context) error
 	IdentityDigest() (string, error)
 	Revision(ctx context.Context) (head, lasting int64, err error) // see [replica.Source.Revision]
-	Flush() error                                                  // see [replica.Source.Flush]
-	Rewound() bool                                                 // see [replica.Source.Rewound]
+	IsLasting(revision int64) bool
+	SetAnswered(revision int64)
+	Flush(ctx context.Context) error // see [replica.Source.Flush]
+	Rewound() bool                   // see [replica.Source.Rewound]
 	AcceptRewind()
 	RecentDamage() *replica.Damage
 	RepairErr() error // see [replica.Source.RepairErr]

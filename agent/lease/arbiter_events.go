@@ -12,6 +12,7 @@ type CandidateReport struct {
 	Why          string        // why it is not ready
 	Reason       Reason        `json:",omitempty"` // the code of Why
 	Revision     uint64        // the highest revision in its replica
+	Lasting      uint64        `json:",omitempty"` // see [DataPosition]
 	FreshAge     time.Duration // the time since its replica was last known to be complete; <0 = not known since boot
 	Run          uint64        `json:",omitempty"` // see [Confirmer]
 	Priority     int           // among otherwise equal candidates, the highest is chosen

@@ -27,6 +27,8 @@ const (
 	offLastingWritesCheck = false // A promotes a host that may lack lasting writes
 	offForfeit            = false // a new holder serves its replica although it has restarted since it was chosen
 	offWaitForStorer      = false // H serves after a power cut although only an absent standby has stored its last writes
+	offAcknowledgedCheck  = false // H serves although a voter knows of an acknowledged write that H lacks
+	offLastingOnly        = false // H waits for a host that is ahead by Leases, or by a write that was never acknowledged
 
 	offStallIsNoLag      = false // A counts the time in which H could not write as lag
 	offAbandonLease      = false // H renews until its units have stopped

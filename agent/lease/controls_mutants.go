@@ -4,7 +4,7 @@ package lease
 
 var offStallIsNoLag, offAbandonLease, offKeepLastConfirmer, offUnreachableStandby, offUnreachableArbiter bool
 
-var offWaitForDisk, offWaitForServed, offLastingWritesCheck, offForfeit, offWaitForStorer bool
+var offWaitForDisk, offWaitForServed, offLastingWritesCheck, offForfeit, offWaitForStorer, offAcknowledgedCheck, offLastingOnly bool
 
 var offSuspicion, offReplaceUnreachable, offClientWritesCheck bool
 
@@ -13,7 +13,7 @@ var offWaitForLeaseEnd, offStopAtDeadline, offTermCheck, offWaitForFirstAck, off
 var offVolumeWait, offVolumeRevoke, offVolumeMemoryCheck, offVolumePods, offVolumeEndlessMajority, offVolumeOrder, offVolumeRestart, offVolumeOldDiskCheck bool
 
 // SwitchOff switches one protection off for the negative controls; "" switches all on. "term"
-// also switches off "machine", which would make up for it.
+// also switches off "machine", and "forfeit" also "acknowledged", which would make up for them.
 func SwitchOff(what string) {
 	offVolumeWait = what == "volume wait"
 	offVolumeRevoke = what == "volume revoke"
@@ -26,6 +26,8 @@ func SwitchOff(what string) {
 	offLastingWritesCheck = what == "lasting"
 	offForfeit = what == "forfeit"
 	offWaitForStorer = what == "storer"
+	offAcknowledgedCheck = what == "acknowledged" || what == "forfeit"
+	offLastingOnly = what == "lasting only"
 	offWaitForRejoin = what == "rejoin"
 	offKernelFenceCheck = what == "fenced"
 	offWaitForPledge = what == "pledge"

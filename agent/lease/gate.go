@@ -43,9 +43,8 @@ type Gate struct {
 
 	// firstKeeperBy is when lasting writes stop waiting for the first keeper of this control plane (L3). It is Forever
 	// until a lasting write is held, and 0 when there is no such wait.
-	firstKeeperBy  Time
-	announced      bool // the gate has asked, by [Announce], for the term to be recorded as served
-	passesUnstored bool // lasting writes pass without a disk, see [Gate.Unstored]
+	firstKeeperBy Time
+	announced     bool // the gate has asked, by [Announce], for the term to be recorded as served
 
 	rule     rule
 	lastShut uint64   // the number of the last [Shut]
@@ -219,7 +218,6 @@ func (g *Gate) reset(newTerm bool) []Action {
 	g.visibleLasting = 0
 	g.passedLasting = 0
 	g.announced = false
-	g.passesUnstored = false
 	g.hasCommittedSet = false
 	g.rejoinBy = 0
 	if g.rule == ruleOpen {
@@ -299,7 +297,6 @@ func (g *Gate) updateRule(now Time) []Action {
 	case !needed && g.rule != ruleOpen:
 		g.rule = ruleOpen
 		g.held = nil
-		g.passesUnstored = false
 		// This host's own disk is not tracked without the rule. It is reported again after the next [IsShut].
 		g.offers = slices.DeleteFunc(g.offers, func(o offer) bool { return o.role == storer && o.Node == g.duty.Node })
 		return []Action{Open{}}

@@ -8,8 +8,30 @@ type heldPacket struct {
 	since Time
 }
 
-// Unstored reports whether lasting writes pass although no disk may have them, because [StoreLimit] has passed.
-func (g *Gate) Unstored() bool { return g.passesUnstored }
+// UnstoredSince returns since when the oldest held lasting write has waited to become durable, or Forever if none does.
+// All later answers wait behind it.
+func (g *Gate) UnstoredSince() Time {
+	if h := g.oldestLasting(); h != nil && !g.isDurable(h.Lasting) {
+		return h.since
+	}
+	return Forever
+}
+
+// Answered returns a revision above which no lasting write has been acknowledged, or 0 if answers leave freely.
+func (g *Gate) Answered() int64 {
+	if g.rule != ruleShut {
+		return 0
+	}
+	return g.visibleLasting
+}
+
+// Acknowledged returns the revision of the newest lasting write that has passed, for the voters (L6). urgent means that
+// they still list a storer whose disk lacks it, so that nothing else would keep that host from serving without it.
+func (g *Gate) Acknowledged() (revision int64, urgent bool) {
+	return g.passedLasting, slices.ContainsFunc(g.awaited, func(w awaitedHost) bool {
+		return w.role == storer && w.requested && w.confirmed < g.passedLasting
+	})
+}
 
 // storedRevision returns the revision up to which at least one disk has the lasting writes.
 func (g *Gate) storedRevision() (revision int64) {
@@ -40,19 +62,9 @@ func (g *Gate) oldestLasting() *heldPacket {
 	return nil
 }
 
-// storeDeadline returns when the oldest held lasting write stops waiting to become durable, and passes without that. It
-// returns Forever if no write waits for that, or while renewals are overdue.
-func (g *Gate) storeDeadline() Time {
-	if h := g.oldestLasting(); h != nil && g.leaseFresh && !g.passesUnstored && !g.isDurable(h.Lasting) {
-		return h.since + StoreLimit
-	}
-	return Forever
-}
-
-// updateLastingWaits begins and ends the two waits that only lasting writes have. At the start of a term they wait for
-// the first standby that keeps them in memory (a keeper). And they wait for a disk, until [StoreLimit] has passed; from
-// then on they pass without one until a disk has caught up. It returns an [Announce] when the first lasting write is
-// held before the voters have recorded that this host serves.
+// updateLastingWaits begins and ends the wait of a term's first lasting writes for a standby that keeps them in memory (a
+// keeper). It returns an [Announce] when the first lasting write is held before the voters have recorded that this host
+// serves.
 func (g *Gate) updateLastingWaits(now Time) (out []Action) {
 	oldest := g.oldestLasting()
 	if oldest != nil && g.firstKeeperBy == Forever {
@@ -62,7 +74,6 @@ func (g *Gate) updateLastingWaits(now Time) (out []Action) {
 	if now >= g.firstKeeperBy || hasKeeper {
 		g.firstKeeperBy = 0
 	}
-	g.passesUnstored = now >= g.storeDeadline() || (g.passesUnstored && !g.isDurable(g.passedLasting))
 	if oldest != nil && !g.duty.Recorded && !g.announced {
 		g.announced = true
 		out = append(out, Announce{g.duty.Term})
@@ -71,8 +82,7 @@ func (g *Gate) updateLastingWaits(now Time) (out []Action) {
 }
 
 // mayPass reports whether a packet may leave: every awaited host has confirmed it and, if it may reveal a new lasting
-// write, that write is durable (or the wait for a disk was given up), and does not wait for the first standby of the
-// term.
+// write, that write is durable, and does not wait for the first standby of the term.
 func (g *Gate) mayPass(now Time, packet Held) bool {
 	for _, host := range g.awaited {
 		if host.confirmed < host.requiredRevision(packet) && !g.mayIgnoreStorer(now, host, packet) {
@@ -81,14 +91,14 @@ func (g *Gate) mayPass(now Time, packet Held) bool {
 	}
 	awaitsStandby := g.firstKeeperBy != 0 && g.duty.Expects
 	noNewLastingWrite := packet.Lasting <= g.passedLasting
-	return noNewLastingWrite || g.passesUnstored || (g.isDurable(packet.Lasting) && !awaitsStandby)
+	return noNewLastingWrite || (g.isDurable(packet.Lasting) && !awaitsStandby)
 }
 
 // mayIgnoreStorer reports whether a packet may pass although host, which confirms writes on its disk, has not stored it
 // yet. It may once the wait for that disk has been given up, provided that the host has the write in memory. A standby
 // that lacks it even there may be cut off, and has to be taken out of the confirmer set first.
 func (g *Gate) mayIgnoreStorer(now Time, host awaitedHost, packet Held) bool {
-	gaveUpOnDisk := g.passesUnstored || offWaitForDisk || (host.waivedAt != 0 && now >= host.waivedAt) // off… is a test control
+	gaveUpOnDisk := offWaitForDisk || (host.waivedAt != 0 && now >= host.waivedAt) // off… is a test control
 	return host.role == storer && gaveUpOnDisk && g.hasInMemory(host.Node, packet.Lasting)
 }
 
@@ -124,7 +134,7 @@ func (g *Gate) nextPassAt() Time {
 	if len(g.held) == 0 {
 		return Forever
 	}
-	at := g.storeDeadline()
+	at := Forever
 	if g.firstKeeperBy != 0 {
 		at = min(at, g.firstKeeperBy)
 	}

@@ -261,7 +261,7 @@ func (g *Gate) newestRevisions() Held {
 
 // lateAt returns when a host will have taken too long to confirm; Forever = nothing waits for it. A host that is known
 // to be gone is late at once. A host that confirms on its disk (a storer) is late only with a write that another disk
-// has, or if it lacks the write even in memory while no disk responds.
+// has.
 func (g *Gate) lateAt(host *awaitedHost) Time {
 	unconfirmed, since := g.oldestUnconfirmed(host)
 	switch {
@@ -271,7 +271,7 @@ func (g *Gate) lateAt(host *awaitedHost) Time {
 		return since
 	case host.role != storer:
 		return since + ConfirmWithin
-	case g.storedRevision() >= unconfirmed, g.passesUnstored && !g.hasInMemory(host.Node, unconfirmed):
+	case g.storedRevision() >= unconfirmed:
 		return since + StoreWithin
 	}
 	return Forever

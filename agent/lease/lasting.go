@@ -19,9 +19,10 @@ import (
 //	    term before. If a standby is expected, the answer also waits for the first keeper.
 //	L4  A gives the next term only to a host that is known to have the lasting writes. A host that is no storer gives
 //	    the term back if it restarts before its replica is installed: it may have had the writes only in memory.
-//	L5  If H lost power while it was no storer, it does not serve again unless a storer has no newer data than H.
+//	L5  If H lost power while it was no storer, it does not serve again unless it has all lasting writes of a storer.
 //
-// The limits below keep a disk from stopping the API. They weaken L1 only where the voters' own disks stall.
+// newest.go has the rules L6 and L7, for a disk that goes back in time. The limits below keep one slow disk from stopping
+// the API. They weaken L1 only where the voters' own disks stall. The wait for the first disk has no limit.
 
 const (
 	// StoreWithin is how long a lasting write that is on one disk waits for another storer, before that storer is taken
@@ -33,9 +34,6 @@ const (
 	// maxStorerCooldown is the longest cooldown of a storer. It is short because a late storer costs little, and
 	// without a storer the recovery from a blackout may need an operator.
 	maxStorerCooldown = 8 * time.Second
-	// StoreLimit is how long a lasting write waits for its first disk. A busy SD card takes 20 s, and all other answers
-	// wait behind that write.
-	StoreLimit = 25 * time.Second
 	// FirstStandbyWithin is how long the first lasting write of a term waits for a keeper.
 	FirstStandbyWithin = 3 * time.Second
 )
@@ -52,8 +50,7 @@ func (a *Arbiter) hasLastingWrites(r report) bool {
 // and the voters do not list it as having the lasting writes on disk, so it may have had them only in memory. The
 // caller asks if the holder has restarted since it was chosen, and would serve its replica.
 func (f Fact) ForfeitsTerm(p Policy) bool {
-	isStorer := slices.Contains(f.validConfirmers().Storers, Confirmer{f.Holder, f.Machine})
-	return f.Tenure.Synchronous && !p.AcceptLostWrites && f.ServedTerm != f.Term && !isStorer && !offForfeit // off… is a test control
+	return f.Tenure.Synchronous && !p.AcceptLostWrites && f.ServedTerm != f.Term && !f.IsStorer(f.Holder, f.Machine) && !offForfeit // off… is a test control
 }
 
 // protectsLastingWrites reports whether the arbiter leaves the cluster without a master rather than lose lasting writes
@@ -93,7 +90,7 @@ const whyMayLackWrites = "it may lack writes that the master has acknowledged"
 // awaitedStorers returns the hosts that the last master r has to wait for after a power cut, as in "pi2 and pi3". These
 // hosts (the storers) have confirmed the lasting writes on their disks, and may have some that r has lost (L5). It
 // returns "" if r need not wait: it is not a last master that went down, its own disk had confirmed those writes, or
-// one of the hosts has reported no newer data than r has.
+// one of the hosts has reported no lasting write that r lacks.
 func (a *Arbiter) awaitedStorers(now Time, r report) string {
 	if !r.WentDown || r.Machine != a.fact.Tenure.Machine || !a.protectsLastingWrites() || offWaitForStorer { // off… is a test control
 		return ""
@@ -103,13 +100,18 @@ func (a *Arbiter) awaitedStorers(now Time, r report) string {
 		storerReport := a.reports[storer.Node]
 		sameMachine := storerReport.Machine == storer.Run // a storer's Run is its machine
 		hasReported := sameMachine && a.isFresh(now, storerReport) && storerReport.Revision > 0
-		isNotNewer := hasReported && storerReport.Revision <= r.OwnRevision
+		isNotNewer := hasReported && storerReport.lastingRevision() <= r.OwnRevision
 		if storer.Node == r.Node || isNotNewer {
 			return ""
 		}
 		nodes = append(nodes, storer.Node)
 	}
 	return strings.Join(nodes, " and ")
+}
+
+// lastingRevision returns a revision above which the host's replica has no lasting write.
+func (r report) lastingRevision() uint64 {
+	return DataPosition{Revision: r.Revision, Lasting: r.Lasting}.lastingRevision()
 }
 
 // whyAwaitsStorers returns the sentence for [ReasonAwaitsStorer].

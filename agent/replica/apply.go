@@ -115,6 +115,8 @@ func (f *Follower) applyFrame(ctx context.Context, fr *frame) error {
 		return f.applyMark(ctx, fr)
 	case kindHeartbeat:
 		return f.applyHeartbeat(ctx, fr)
+	case kindAnswered:
+		f.answered = fr.answered
 	case kindError:
 		return fmt.Errorf("the master ended the stream: %s", fr.err)
 	}
@@ -141,6 +143,7 @@ func (f *Follower) applyRows(ctx context.Context, fr *frame) error {
 	if err := f.copy.Apply(ctx, fr.rows); err != nil {
 		return err
 	}
+	f.progress = revlog.Progress{Head: f.copy.Revision(), Lasting: max(f.progress.Lasting, newestLasting(fr.rows)), Answered: f.answered}
 	// The inconsistent transaction is too large to stay open. Marking the replica as incomplete allows the commit, and
 	// keeps a promotion from using the replica.
 	if f.inconsistent && f.copy.Notes().Complete && f.copy.PendingBytes() > maxInconsistentBytes {
@@ -194,6 +197,9 @@ func (f *Follower) applyMark(ctx context.Context, fr *frame) error {
 	f.hasUnjournaledChanges = f.hasUnjournaledChanges || f.inconsistent || compact > f.copy.Revision()
 	if err := f.copy.SetCompactionMark(ctx, fr.compacts, fr.seq); err != nil {
 		return err
+	}
+	if head := f.copy.Revision(); f.inconsistent || head != f.progress.Head { // rows were compacted away before they were sent
+		f.progress = revlog.Progress{Head: head, Lasting: head}
 	}
 	f.inconsistent = false
 	return nil
@@ -283,6 +289,11 @@ func (f *Follower) applyHeartbeat(ctx context.Context, fr *frame) error {
 			return err
 		}
 	}
+	if hasAllRows && f.Position().Unwritten != "" { // the rows of a failed commit may be back, but only in the page cache
+		if err := f.copy.Rewrite(ctx); err != nil {
+			return err
+		}
+	}
 	now := f.cfg.Clock()
 	confirmed, whyUnconfirmed := f.masterHead.confirmsFresh(now, f.copy.Revision(), 2*f.cfg.stallAfter)
 	f.publishPosition(func(t *tracker) {
@@ -325,6 +336,12 @@ func (f *Follower) publishPosition(alsoSet func(*tracker)) {
 		if f.inconsistent {
 			t.pos.Revision = t.pos.Committed // a promotion would roll the inconsistent rows back
 		}
+		t.pos.Lasting = t.pos.Revision
+		t.pos.Answered = 0
+		if f.progress.Head == t.pos.Revision {
+			t.pos.Lasting = f.progress.Lasting
+			t.pos.Answered = f.progress.Answered
+		}
 		t.copyComplete = f.copy.Notes().Complete
 		t.pos.Unopened = false
 		t.pos.Unusable = !t.copyComplete || f.copy.Notes().Cluster != f.cfg.Cluster
@@ -348,6 +365,11 @@ func (f *Follower) commit(ctx context.Context) error {
 	// This commit overwrites parts of the file, so a running ReadImage would return a corrupt image.
 	if f.cfg.Copies.CommitsInPlace() {
 		f.imageRead.abort(errors.New("the standby had to write to its replica while that was read"))
+	}
+	notes := f.copy.Notes()
+	notes.Progress = f.progress
+	if err := f.copy.SetNotes(ctx, notes); err != nil {
+		return err
 	}
 	if err := f.copy.Commit(ctx); err != nil {
 		return err

@@ -74,6 +74,7 @@ type Copy interface {
 	RepeatCompaction(ctx context.Context, after, upTo int64, list []revlog.Survivor) (deleted int, err error)
 	SetCompactionMark(ctx context.Context, compacts []revlog.CompactRow, seq int64) error
 	Commit(ctx context.Context) error
+	Rewrite(ctx context.Context) error
 	Rollback(ctx context.Context) error
 	Close(ctx context.Context) error
 }

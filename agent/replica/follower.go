@@ -20,6 +20,7 @@ import (
 
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica/files"
+	"relevo.dev/relevo/agent/replica/revlog"
 	"relevo.dev/relevo/agent/replica/verify"
 	"relevo.dev/relevo/agent/util/wait"
 )
@@ -101,12 +102,14 @@ type Follower struct {
 	replayUpTo             int64 // the revision that the previous agent confirmed; 0 once the journal is replayed
 	hasUnjournaledChanges  bool  // the open transaction has changes without which the journal cannot be replayed
 	copy                   Copy
-	inconsistent           bool          // the open transaction is not a state that the master ever had
-	survivorsUpTo          int64         // the revision up to which survivors were applied since the last mark
-	lastCompactionRevision int64         // the replica's revision at the last step of its compaction
-	nextCompactionAt       time.Duration // earliest time of the next step, on the Clock
-	lastCommitAt           time.Duration // when the last commit ended
-	writeErr               error         // why rows of the last stream could not be written
+	progress               revlog.Progress // of the replica, including the open transaction
+	answered               int64           // as the present stream has told last
+	inconsistent           bool            // the open transaction is not a state that the master ever had
+	survivorsUpTo          int64           // the revision up to which survivors were applied since the last mark
+	lastCompactionRevision int64           // the replica's revision at the last step of its compaction
+	nextCompactionAt       time.Duration   // earliest time of the next step, on the Clock
+	lastCommitAt           time.Duration   // when the last commit ended
+	writeErr               error           // why rows of the last stream could not be written
 }
 
 // CopyPath returns the path of the replica's database file, which a promotion verifies and installs.
@@ -219,6 +222,7 @@ func (f *Follower) runRows(ctx context.Context) error {
 // frames that have already arrived, closes the replica, and returns why the stream ended.
 func (f *Follower) follow(ctx context.Context) (err error) {
 	f.writeErr = nil
+	f.answered = 0
 	if err := f.openCopy(ctx); err != nil {
 		f.tracker.update(func(t *tracker) {
 			t.pos.Unopened = false
@@ -294,6 +298,7 @@ func (f *Follower) commonParams() url.Values {
 		"cluster":     {f.cfg.Cluster},
 		"term":        {strconv.FormatUint(f.cfg.Term(), 10)},
 		paramReasons:  {"1"},
+		paramAnswered: {"1"},
 		"more":        {"1"}, // Release 8 reads this.
 		"accepts_ids": {"1"}, // Release 8 reads this.
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/replica/etcd"
@@ -46,6 +47,7 @@ type lastingScan struct {
 	reader  Reader
 	upTo    int64
 	lasting int64
+	guessed atomic.Int64 // the highest revision that was returned without being seen to be a lasting write
 }
 
 // Revision tells what a standby has to confirm before the API may answer. head is the datastore's newest revision,
@@ -93,10 +95,14 @@ func (s *Source) lastingUpTo(ctx context.Context, r Reader, head int64) int64 {
 		if len(rows) == 0 {
 			scan.upTo = head
 			scan.lasting = head
+			scan.guessed.Store(max(scan.guessed.Load(), head))
 			break
 		}
 		scan.upTo = rows[len(rows)-1].ID
 		scan.lasting = max(scan.lasting, newestLasting(rows))
+	}
+	if scan.lasting > head {
+		scan.guessed.Store(max(scan.guessed.Load(), head))
 	}
 	return min(scan.lasting, head)
 }
@@ -128,11 +134,19 @@ func (s *Source) nextRows(ctx context.Context, r Reader, after, head int64) []re
 	}
 }
 
+// IsLasting reports whether a revision that [Source.Revision] has returned as lasting is that of a lasting write, and not
+// merely an upper limit.
+func (s *Source) IsLasting(revision int64) bool { return revision > s.scan.guessed.Load() }
+
+// SetAnswered has the streams tell the standbys that no lasting write above revision has been acknowledged, or with 0
+// that any may have been. See [revlog.Progress].
+func (s *Source) SetAnswered(revision int64) { s.answered.Store(revision) }
+
 // Flush waits until all writes that the datastore has acknowledged are on the disk. It has no time limit. For etcd it
-// does nothing, because etcd flushes before it acknowledges.
-func (s *Source) Flush() error {
-	if path := s.kinePath(); path != "" {
-		return kine.Flush(path)
+// does nothing, because etcd flushes before it acknowledges, and exits if that fails.
+func (s *Source) Flush(ctx context.Context) error {
+	if s.flusher.Path == "" {
+		return nil
 	}
-	return nil
+	return s.flusher.Flush(ctx)
 }

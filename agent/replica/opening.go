@@ -34,12 +34,14 @@ func (f *Follower) openCopy(ctx context.Context) error {
 	}
 	f.replayUpTo = 0
 	f.copy = replica
+	notes := replica.Notes()
+	f.progress = notes.ProgressAt(replica.Revision())
 	f.inconsistent = false
 	f.survivorsUpTo = 0
 	f.copyChecked = true
 	f.publishPosition(func(t *tracker) {
 		t.pos.Committed = replica.Revision()
-		t.pos.Term = max(t.pos.Term, replica.Notes().Term)
+		t.pos.Term = max(t.pos.Term, notes.Term)
 	})
 	return nil
 }

@@ -15,6 +15,8 @@ type Position struct {
 	// Revision is the highest revision in the replica. The rows above Committed are only in memory. They are committed
 	// when the follower stops, as it does before a promotion, or from the journal by the next agent.
 	Revision int64
+	// Lasting and Answered are those of [revlog.Progress], at Revision.
+	Lasting, Answered int64
 	// Committed is the revision up to which the replica is on disk and survives a power cut.
 	Committed int64
 	// Confirmed is the revision up to which a promotion of this standby would have the rows of the master that it

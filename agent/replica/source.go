@@ -43,6 +43,8 @@ type SourceConfig struct {
 	Log             *slog.Logger
 	// Poll makes the Source poll instead of using inotify, for which a simulated clock cannot wait.
 	Poll bool
+	// FlushMarker is a file on a tmpfs, see [kine.Flusher].
+	FlushMarker string
 
 	// heartbeatEvery is the interval of the heartbeats on an idle stream, and of the checks of the datastore when
 	// inotify reports nothing. 0 means 1 s. Tests set it lower.
@@ -55,7 +57,9 @@ type Source struct {
 	scanner *files.Scanner
 	sums    *verify.Handler
 
+	flusher      kine.Flusher
 	scan         lastingScan
+	answered     atomic.Int64 // see SetAnswered
 	lastHead     atomic.Int64 // the head that Revision last returned
 	highestSent  atomic.Int64 // the highest revision sent since this host began to serve
 	repairs      atomic.Int64 // counts the repairs that have deleted rows, and so changed the survivors
@@ -100,6 +104,8 @@ func NewSource(cfg SourceConfig) *Source {
 		reopens:        make(chan chan struct{}),
 		streamsChanged: make(chan struct{}, 1),
 	}
+	s.flusher.Path = s.kinePath()
+	s.flusher.Marker = cfg.FlushMarker
 	s.sums = verify.NewHandler(s.answerQuery)
 	return s
 }
@@ -213,6 +219,7 @@ var errNotServing = errors.New("this agent is not the master")
 func (s *Source) closeReader(why error) {
 	reader, _, _ := s.readerState()
 	s.setReader(nil, why)
+	s.flusher.Close()
 	if s.stopRepair != nil {
 		s.stopRepair()
 		s.stopRepair = nil

@@ -29,6 +29,8 @@ type stream struct {
 	control        *http.ResponseController
 	term           uint64
 	sendsReasons   bool // the standby has asked for them; see paramReasons
+	sendsAnswered  bool // likewise, see paramAnswered
+	sentAnswered   int64
 	buf            []byte
 	forks          []revlog.Fork
 	sentUpTo       int64     // the revision up to which all rows were sent
@@ -62,6 +64,7 @@ func (s *Source) serveRows(w http.ResponseWriter, req *http.Request, after int64
 		lastCompact: -1,
 	}
 	st.sendsReasons = req.URL.Query().Has(paramReasons)
+	st.sendsAnswered = req.URL.Query().Has(paramAnswered)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	err := st.run(req.Context())
 	if err != nil && req.Context().Err() == nil {
@@ -159,6 +162,9 @@ func (st *stream) sendBatch(ctx context.Context) (more bool, err error) {
 		}
 	}
 	if len(batch.Rows) > 0 {
+		if err := st.sendAnswered(); err != nil {
+			return false, err
+		}
 		// A compaction mark above sentUpTo tells the standby that rows may be missing between these. It then waits for
 		// the list of the rows that the compaction has left (the survivors).
 		compact := batch.Compact
@@ -192,6 +198,17 @@ func (st *stream) sendBatch(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 	return false, st.control.Flush() // sends rows and heartbeat with one system call
+}
+
+// sendAnswered tells the standby how far the lasting writes were acknowledged, if that has changed. It precedes rows that
+// were read before, so the standby commits it with them.
+func (st *stream) sendAnswered() error {
+	answered := st.src.answered.Load()
+	if !st.sendsAnswered || answered == st.sentAnswered {
+		return nil
+	}
+	st.sentAnswered = answered
+	return st.send(&frame{kind: kindAnswered, answered: answered})
 }
 
 // sendCompaction has the standby repeat a compaction of the datastore: it sends the list of the rows that are left (the

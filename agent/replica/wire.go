@@ -29,7 +29,11 @@ const (
 	kindMark      // the revision up to which the log is compacted
 	kindHeartbeat
 	kindError
+	kindAnswered // sent only to a standby that asks for it, see paramAnswered
 )
+
+// paramAnswered is the parameter by which a standby asks for frames of kindAnswered. Release 9 would refuse them.
+const paramAnswered = "answered"
 
 // frame is one message of the stream: 4 bytes length (big endian, of what follows), 1 byte
 // kind, the term as a varint, then the fields of the kind.
@@ -46,6 +50,7 @@ type frame struct {
 	upTo      int64
 	compacts  []revlog.CompactRow // kindMark
 	seq       int64
+	answered  int64  // kindAnswered: see [Source.SetAnswered]
 	head      int64  // kindHeartbeat: the master's newest revision
 	identity  string // kindHeartbeat: digest of the identity, "" while it cannot be read
 	err       string // kindError: why the stream ends; kindHeartbeat: why the identity cannot be read
@@ -108,6 +113,8 @@ func appendFrame(buf []byte, f *frame) []byte {
 		}
 	case kindError:
 		e.str(f.err)
+	case kindAnswered:
+		e.int(f.answered)
 	}
 	binary.BigEndian.PutUint32(e.buf[start:], uint32(len(e.buf)-start-4))
 	return e.buf
@@ -252,6 +259,8 @@ func decodeFrame(buf []byte) (*frame, error) {
 		}
 	case kindError:
 		f.err = d.str(maxText)
+	case kindAnswered:
+		f.answered = d.int()
 	default:
 		d.fail()
 	}

@@ -1,17 +1,32 @@
 package status
 
 import (
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 )
+
+// longHold is the wait for a disk that a busy SD card does not explain.
+const longHold = 30 * time.Second
 
 // writeProblems adds what keeps a synchronous copy from protecting writes.
 func writeProblems(out *problemList, s api.Status) {
 	w := s.Writes
 	if w == nil {
 		return
+	}
+	if w.Held != nil {
+		add := out.warn
+		if w.Held.Seconds >= longHold.Seconds() {
+			add = out.critical
+		}
+		add(api.CodeWritesHeld, about{Node: s.Master.Node}, "the API does not answer: writes wait for the disks",
+			fmt.Sprintf("for %.0f s %s", w.Held.Seconds, w.Held.Why),
+			"this ends when a disk answers; `relevo health` and `journalctl -k` show which is busy or fails. "+
+				"`sudo relevo pause` lets the API answer without the disks, and a power cut may then lose writes")
 	}
 	if !w.Protected && w.Do != "" {
 		out.warn(api.CodeWritesUnprotected, about{}, "writes are not protected: only the master has the last ones", w.Why, w.Do)

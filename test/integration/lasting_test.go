@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -199,22 +200,61 @@ func TestFirstWriteOfTerm(t *testing.T) {
 	})
 }
 
-// TestLoneMasterStores: without a standby a lasting write waits for the master's disk, but not for ever.
+// TestLoneMasterStores: without a standby a lasting write waits for the master's disk, and the status says so at once.
 func TestLoneMasterStores(t *testing.T) {
-	testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
-		n1, n2 := foundStoring(w)
-		n2.Shutdown()
-		done := busyCard(n1)
-		defer done()
-		n1.RenewLease()
-		answersAll(n1, 100*time.Millisecond)
-		n1.Request()
-		if time.Sleep(lease.StoreLimit - time.Second); len(n1.Acknowledged()) > 1 {
-			t.Error("a write that is on no disk is answered")
-		}
-		answersAll(n1, 2*time.Second)
-		warns(n1, "writes are not protected", "have not stored a write")
-		done()
-		storedBy(n1, "n1")
-	})
+	for name, end := range map[string]func(n1 *testcluster.Host, diskAnswers func()){
+		"until that answers": func(n1 *testcluster.Host, diskAnswers func()) {
+			diskAnswers()
+			storedBy(n1, "n1")
+		},
+		"or until a pause": func(n1 *testcluster.Host, _ func()) { n1.MustOrder(api.Order{Verb: api.VerbPause}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+				n1, n2 := foundStoring(w)
+				n2.Shutdown()
+				done := busyCard(n1)
+				defer done()
+				n1.RenewLease()
+				answersAll(n1, 100*time.Millisecond)
+				n1.Request()
+				time.Sleep(2 * time.Second)
+				if _, found := w.Host("v3").ProblemWith(api.CodeWritesHeld); !found {
+					t.Error("the status does not say that writes wait")
+				}
+				if time.Sleep(3 * time.Minute); len(n1.Acknowledged()) > 1 {
+					t.Error("a write that is on no disk is answered")
+				}
+				end(n1, done)
+				answersAll(n1, 2*time.Second)
+				if p, found := n1.ProblemWith(api.CodeWritesHeld); found {
+					t.Errorf("afterwards: %+v", p)
+				}
+			})
+		})
+	}
+}
+
+// TestUnreadableDatastoreAcknowledgesNothing: a gate that gives up does not let a write pass that no disk has.
+func TestUnreadableDatastoreAcknowledgesNothing(t *testing.T) {
+	for name, fail := range map[string]func(*testcluster.Host) (repair func()){
+		"the disk hangs": busyCard,
+		"it refuses": func(h *testcluster.Host) func() {
+			h.Set(func() { h.Refuses = syscall.EIO })
+			return func() {}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+				n1, n2 := foundStoring(w)
+				n2.Shutdown()
+				defer fail(n1)()
+				n1.Set(func() { n1.Unreadable = true })
+				n1.Request()
+				if time.Sleep(2 * time.Minute); len(n1.Acknowledged()) > 0 {
+					t.Error("a write that is on no disk is answered")
+				}
+			})
+		})
+	}
 }

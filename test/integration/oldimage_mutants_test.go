@@ -4,9 +4,11 @@ package integration
 
 import (
 	"testing"
+	"time"
 
 	"relevo.dev/relevo/agent/failover/losses"
 	"relevo.dev/relevo/agent/failover/readiness"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/test/testcluster"
 )
 
@@ -54,4 +56,19 @@ func TestSilentLossNegativeControls(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestWaitingNegativeControls: without L6 an old image serves, and without L7 the API stays down for a Lease.
+func TestWaitingNegativeControls(t *testing.T) {
+	defer lease.SwitchOff("")
+	lease.SwitchOff("acknowledged")
+	testcluster.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		bootOldImageAlone(w)
+		w.Until(2*time.Minute, "n1 serves its image", func() bool { return w.Master() == "n1" })
+	})
+	lease.SwitchOff("lasting only")
+	testcluster.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		needlessWaits["it is unfit"](w, (*testcluster.Host).RenewLease)
+		staysWithoutMaster(w)
+	})
 }

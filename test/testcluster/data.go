@@ -6,6 +6,9 @@ import "slices"
 type DataState struct {
 	Rows []uint64 `json:"rows"`
 	Term uint64   `json:"term"`
+	// Lasting is the last row that is no Lease; 0 = it is not known. Answered is set in a replica, see [revlog.Progress].
+	Lasting  uint64 `json:"lasting"`
+	Answered uint64 `json:"answered"`
 }
 
 // Last returns the newest revision.
@@ -18,12 +21,16 @@ func (d DataState) Last() uint64 {
 
 // Adopt has the host run a control plane already, as before relevo was installed.
 func (h *Host) Adopt(revision uint64) {
-	h.running, h.OwnData = true, DataState{Rows: []uint64{revision}}
+	h.running, h.OwnData = true, DataState{Rows: []uint64{revision}, Lasting: revision}
 	h.World.planeStarted(h)
 }
 
-// Write stores a row as a client does. It fails unless the control plane runs.
-func (h *Host) Write() (uint64, error) { return h.write(true) }
+// Write stores a row as a client does, who is answered at once. It fails unless the control plane runs.
+func (h *Host) Write() (uint64, error) {
+	revision, err := h.write(true)
+	h.Set(func() { h.ungated = max(h.ungated, revision) })
+	return revision, err
+}
 
 func (h *Host) write(lasting bool) (uint64, error) {
 	h.Mu.Lock()
@@ -34,7 +41,7 @@ func (h *Host) write(lasting bool) (uint64, error) {
 	rev := h.OwnData.Last() + 1
 	h.OwnData.Rows = append(slices.Clip(h.OwnData.Rows), rev)
 	if lasting {
-		h.lasting = rev
+		h.OwnData.Lasting = rev
 	}
 	return rev, nil
 }

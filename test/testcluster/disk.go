@@ -52,6 +52,7 @@ func (d *testData) Install(_ context.Context, term uint64) (string, error) {
 	}
 	d.aside = append(d.aside, d.OwnData)
 	d.OwnData, d.CopyData, d.installed = d.CopyData, DataState{}, term // it moves
+	d.OwnData.Answered = 0
 	if d.CutAfterMove != nil {
 		close(d.CutAfterMove)
 		d.CutAfterMove, d.off = nil, true
@@ -70,7 +71,7 @@ func (d *testData) Bump(_ context.Context, term, from uint64) error {
 		return d.BumpErr
 	}
 	d.forks = append(d.forks, revlog.Fork{Term: term, From: int64(d.OwnData.Last())})
-	d.OwnData = DataState{Rows: append(slices.Clip(d.OwnData.Rows), d.OwnData.Last()+1_000_000*max(1, term-from)), Term: term}
+	d.OwnData = DataState{Rows: append(slices.Clip(d.OwnData.Rows), d.OwnData.Last()+1_000_000*max(1, term-from)), Term: term, Lasting: d.OwnData.Lasting}
 	return nil
 }
 
@@ -118,7 +119,7 @@ type Disk struct {
 
 	// Flushed is what the last flush has stored, of the master's datastore or of a standby's replica.
 	Flushed DataState
-	lasting uint64 // the last write that is no Lease
+	ungated uint64 // the last write that was answered without the gate
 
 	stateErr   error // of data_dir
 	Unreadable bool  // the datastore

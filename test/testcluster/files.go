@@ -220,11 +220,17 @@ func (w *World) Abruptly(end func(), hosts ...*Host) {
 
 // Blackout cuts the power of all hosts. The standbys lose the rows that they have not committed.
 func (w *World) Blackout() {
+	// An agent ends only after its control plane, and removes the note that this runs. Without power it could not.
+	var notes []string
+	for _, h := range w.Hosts {
+		found, _ := filepath.Glob(filepath.Join(h.Dir, "running"))
+		notes = append(notes, found...)
+	}
 	w.Abruptly(w.CutAllPower, w.Hosts...)
 	for _, h := range w.Hosts {
 		w.Check(os.RemoveAll(h.RunDir()))
-		if note := filepath.Join(h.Dir, "running"); os.Remove(note) == nil {
-			w.Check(os.WriteFile(note, []byte("the previous boot\n"), 0o600))
-		}
+	}
+	for _, note := range notes {
+		w.Check(os.WriteFile(note, []byte("the previous boot\n"), 0o600))
 	}
 }

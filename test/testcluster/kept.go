@@ -43,14 +43,23 @@ func (k *testKept) FindOldDatastores(_ context.Context, term uint64, master bool
 	}
 	for _, old := range append(slices.Clip(k.aside), k.OwnData) {
 		if i := slices.IndexFunc(old.Rows, func(rev uint64) bool { return !HasRow(present.Rows, rev) }); i > 0 {
-			f.Kept = append(f.Kept, lost.Kept{Term: min(term, max(1, old.Term)+1), Common: int64(old.Rows[i-1]), Head: int64(old.Last()), Rewound: old.Term == term})
+			f.Kept = append(f.Kept, lost.Kept{Term: min(term, max(1, old.Term)+1), Common: int64(old.Rows[i-1]), Head: int64(old.Last()), Rewound: old.Term == term,
+				UnderWay: old.Answered != 0 && old.Answered <= old.Rows[i-1]})
 		}
 	}
 	return f, nil
 }
 
-func (*testKept) Count(_ context.Context, _ lost.Found, k lost.Kept) (int, error) {
-	return int(k.LostWrites()), nil
+// Count counts no row if the lost ones are all Leases.
+func (k *testKept) Count(_ context.Context, _ lost.Found, database lost.Kept) (int, error) {
+	k.Mu.Lock()
+	defer k.Mu.Unlock()
+	for _, old := range append(slices.Clip(k.aside), k.OwnData) {
+		if int64(old.Last()) == database.Head && old.Lasting != 0 && int64(old.Lasting) <= database.Common {
+			return 0, nil
+		}
+	}
+	return int(database.LostWrites()), nil
 }
 
 func (k *testKept) Pin(_ lost.Kept, on bool) error {

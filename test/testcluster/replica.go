@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/failover/mastership"
@@ -30,7 +31,8 @@ type testSource struct {
 	h  *Host
 	hc host.Config
 
-	awaited chan struct{} // closed when an answer waits for the stream; guarded by h.Mu
+	awaited  chan struct{} // closed when an answer waits for the stream; guarded by h.Mu
+	answered atomic.Int64
 }
 
 // awaitBeat returns after a beat, or sooner if an answer waits.
@@ -56,7 +58,11 @@ func (s *testSource) read(ctx context.Context) (_ DataState, status int) {
 		return DataState{}, http.StatusInternalServerError
 	}
 	s.h.sent = s.h.OwnData.Last()
-	return DataState{Rows: s.h.OwnData.Rows, Term: term}, http.StatusOK
+	answered := uint64(s.answered.Load())
+	if answered != 0 {
+		answered = max(answered, s.h.ungated)
+	}
+	return DataState{Rows: s.h.OwnData.Rows, Term: term, Lasting: s.h.OwnData.Lasting, Answered: answered}, http.StatusOK
 }
 
 func (s *testSource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -144,6 +150,7 @@ func (f *testFollower) Position() replica.Position {
 	defer f.h.Mu.Unlock()
 	rev := int64(f.h.CopyData.Last())
 	p := replica.Position{Revision: rev, HeadRevision: rev, FreshAt: f.h.Fresh, Complete: len(f.h.CopyData.Rows) > 0, Term: f.h.CopyData.Term, Run: f.h.run}
+	p.Lasting, p.Answered = int64(f.h.CopyData.Lasting), int64(f.h.CopyData.Answered)
 	if f.h.Fresh > 0 {
 		p.Confirmed = rev
 		p.Stored = int64(f.h.Flushed.Last())
@@ -153,7 +160,11 @@ func (f *testFollower) Position() replica.Position {
 
 func (f *testFollower) Confirms() <-chan struct{} { return f.confirms }
 
-func (s *testSource) Flush() error {
+func (s *testSource) SetAnswered(revision int64) { s.answered.Store(revision) }
+
+func (*testSource) IsLasting(int64) bool { return true }
+
+func (s *testSource) Flush(context.Context) error {
 	d := (*testData)(s.h)
 	d.awaitDisk()
 	data := s.h.Data()
@@ -177,5 +188,5 @@ func (s *testSource) Revision(context.Context) (head, lasting int64, err error) 
 		close(s.awaited)
 		s.awaited = nil
 	}
-	return int64(s.h.OwnData.Last()), int64(min(s.h.lasting, s.h.OwnData.Last())), nil
+	return int64(s.h.OwnData.Last()), int64(min(s.h.OwnData.Lasting, s.h.OwnData.Last())), nil
 }

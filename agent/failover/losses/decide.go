@@ -7,22 +7,30 @@ import (
 	"relevo.dev/relevo/agent/replica/lost"
 )
 
-// needsReport reports whether an old database has writes that a client may have seen acknowledged, and that no operator
-// chose to roll back. ungatedTerm is a term in which this host may have answered without waiting for its standbys.
-func needsReport(database lost.Kept, history []quorum.Change, ungatedTerm uint64) bool {
+// needsReport reports whether an old database has lasting writes that a client may have seen acknowledged, and that no
+// operator chose to roll back. ungatedTerm is a term in which this host may have answered without waiting for its
+// standbys. acceptsLoss means that accept_lost_writes lets a master serve without its last writes.
+func needsReport(database lost.Kept, history []quorum.Change, ungatedTerm uint64, acceptsLoss bool) bool {
 	if !database.HasLostWrites() || offReport {
 		return false
 	}
-	i := slices.IndexFunc(history, func(change quorum.Change) bool { return change.Term == database.Term })
-	if i < 0 || database.Rewound { // the history cannot clear a term that it lacks, or a loss within a term
-		return true
+	// A master that goes on by itself after a power cut has all that it has acknowledged, unless its disk is an old copy.
+	// The replica would show that.
+	neverAcknowledged := database.UnderWay && !acceptsLoss
+	if database.Rewound { // the history cannot clear a loss within a term
+		return !neverAcknowledged
 	}
-	change := history[i]
-	// The arbiter's note that a change lost no write does not count after ungatedTerm. Nor does it count if the holder
-	// succeeded itself: the arbiter only assumes that such a holder still has what it wrote.
+	i := slices.IndexFunc(history, func(change quorum.Change) bool { return change.Term == database.Term })
+	switch {
+	case i < 0:
+		return true
+	case history[i].IsRestore():
+		return false
+	case history[i].Holder == history[i].Previous: // the arbiter only assumes that such a holder still has what it wrote
+		return !neverAcknowledged || history[i].By != ""
+	}
 	followsUngatedTerm := database.Term == ungatedTerm+1
-	lossless := !followsUngatedTerm && change.Holder != change.Previous && change.KeptAllWrites()
-	return !lossless && !change.IsRestore()
+	return followsUngatedTerm || !history[i].KeptLastingWrites()
 }
 
 // mayBeRestore reports whether the newest term may turn out to have begun with the restore of a backup: a person has

@@ -10,7 +10,7 @@ import (
 
 func TestIsLoss(t *testing.T) {
 	lossless := []string{lease.LosslessNote("n2")}
-	if !needsReport(lost.Kept{Term: 2, Common: 5, Head: 9}, []quorum.Change{{Term: 2, Holder: "n2", Notes: lossless}}, 1) {
+	if !needsReport(lost.Kept{Term: 2, Common: 5, Head: 9}, []quorum.Change{{Term: 2, Holder: "n2", Notes: lossless}}, 1, false) {
 		t.Error("writes that left without the gate are no loss")
 	}
 	for _, c := range []struct {
@@ -20,6 +20,7 @@ func TestIsLoss(t *testing.T) {
 	}{
 		{"asynchronous failover", quorum.Change{}, true},
 		{"synchronous failover", quorum.Change{Notes: lossless}, false},
+		{"after a blackout", quorum.Change{Notes: []string{lease.LastingNote("n2")}}, false},
 		{"the holder follows itself", quorum.Change{Previous: "n2", Notes: lossless}, true},
 		{"forced failover", quorum.Change{By: "ann@n2"}, true},
 		{"restore", quorum.Change{Reason: "n2 gave the term back: restore asked for by ann: a backup"}, false},
@@ -36,9 +37,29 @@ func TestIsLoss(t *testing.T) {
 			{Term: 2, Common: 5, Head: 9, Rewound: true}: true,
 			{Term: 1, Common: 5, Head: 9}:                true,
 		} {
-			if needsReport(k, history, 0) != want {
+			if needsReport(k, history, 0, false) != want {
 				t.Errorf("%s, %+v: want %v", c.name, k, want)
 			}
+		}
+	}
+}
+
+func TestWritesUnderWay(t *testing.T) {
+	for _, c := range []struct {
+		name                       string
+		change                     quorum.Change
+		rewound, acceptsLoss, lost bool
+	}{
+		{"the master resumes its term", quorum.Change{By: "ann@n2"}, true, false, false},
+		{"although its card was late", quorum.Change{}, true, true, true},
+		{"it follows itself", quorum.Change{Previous: "n2"}, false, false, false},
+		{"by force", quorum.Change{Previous: "n2", By: "ann@n2"}, false, false, true},
+		{"a standby that may lack writes follows", quorum.Change{Previous: "n1"}, false, false, true},
+	} {
+		c.change.Term, c.change.Holder = 2, "n2"
+		replica := lost.Kept{Term: 2, Common: 5, Head: 9, Rewound: c.rewound, UnderWay: true}
+		if needsReport(replica, []quorum.Change{c.change}, 0, c.acceptsLoss) != c.lost {
+			t.Errorf("%s: want %v", c.name, c.lost)
 		}
 	}
 }

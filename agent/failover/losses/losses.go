@@ -165,7 +165,7 @@ func (l *Ledger) recordDatabase(ctx context.Context, found lost.Found, database 
 			return all
 		})
 	}
-	if !needsReport(database, l.cluster.Quorum.State().History, l.ungatedTerm()) {
+	if !needsReport(database, l.cluster.Quorum.State().History, l.ungatedTerm(), l.cluster.Live.Load().AcceptLostWrites) {
 		return nil
 	}
 	objects, err := l.kept.Count(ctx, found, database)

@@ -122,7 +122,7 @@ func (c *controller) startPromotion(term uint64, useOwnDatastore bool) {
 
 // stepDownFor returns the event that gives term to the host with newer data.
 func stepDownFor(term uint64, outdated *readiness.Outdated) lease.StepDown {
-	return lease.StepDown{Term: term, To: outdated.Newer, Why: outdated.String(), Automatic: true}
+	return lease.StepDown{Term: term, To: outdated.Node, Why: outdated.String(), Automatic: true}
 }
 
 // awaitSuccessor returns the standby that would get the next term if this host gave its own back; the zero value = none.

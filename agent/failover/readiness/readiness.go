@@ -6,7 +6,8 @@
 //   - checks.go compares the replica with the master's datastore (verify.go) and rehearses a promotion
 //     (rehearsal.go), at the times in schedule.go or when an operator asks. A standby whose
 //     rehearsal failed is chosen last. A replica that is wrong is copied again, and is not ready until that is done.
-//   - survey.go asks the other candidates, before this host serves, whether one has newer data.
+//   - survey.go asks the other candidates, before this host serves, whether one has newer data, and outdated.go
+//     keeps that verdict up to date. acknowledged.go is the part of a voter in it.
 //   - damage.go checks this host's own data, before and while it serves it.
 //   - readahead.go uses the last seconds of a lost master's lease, and the time before a switchover.
 //
@@ -58,6 +59,8 @@ type Checker struct {
 	promotableChanged chan struct{}
 
 	outdated          atomic.Pointer[Outdated]
+	outdatedFound     chan struct{} // wakes recheckOutdated
+	acknowledged      acknowledgedRecord
 	awaitedCandidates atomic.Pointer[[]string] // the candidates that CompareData waits for
 
 	damage          atomic.Pointer[string] // see Damage
@@ -75,7 +78,7 @@ func New(d *cluster.Directory, h *host.Host, t *takeover.Takeover, j *takeover.J
 	if h != nil {
 		d.SetTag(cluster.TagReplicaAge, string(api.CopyStale))
 	}
-	return &Checker{
+	c := &Checker{
 		cluster:           d,
 		node:              d.Config.Node,
 		log:               d.Log,
@@ -91,13 +94,17 @@ func New(d *cluster.Directory, h *host.Host, t *takeover.Takeover, j *takeover.J
 		promotableChanged: make(chan struct{}, 1),
 		historyChanged:    make(chan struct{}, 1),
 		phaseChanged:      d.WatchPhase(),
+		outdatedFound:     make(chan struct{}, 1),
 	}
+	c.loadAcknowledged()
+	return c
 }
 
 // Register mounts the calls with which other members ask about this host.
 func (c *Checker) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathFacts, c.handleFacts)
 	rpc.Handle(mux, PathPosition, c.handlePosition)
+	rpc.Handle(mux, PathAcknowledged, c.handleAcknowledged)
 	rpc.Handle(mux, cluster.PathCheck, c.HandleCheck)
 }
 
@@ -107,7 +114,7 @@ func (c *Checker) Run(ctx context.Context) error {
 		return nil
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	for _, run := range []func(context.Context) error{c.runInspections, c.runChecks, c.readAhead, c.runHotStandby, c.watchDamage} {
+	for _, run := range []func(context.Context) error{c.runInspections, c.runChecks, c.readAhead, c.runHotStandby, c.watchDamage, c.recheckOutdated} {
 		g.Go(func() error { return run(ctx) })
 	}
 	return g.Wait()

@@ -38,6 +38,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 		TTL:         c.cluster.Config.LeaseTTL,
 		Running:     running,
 		Revision:    uint64(max(0, s.replica.Revision)),
+		Lasting:     uint64(max(0, s.replica.Lasting)),
 		Run:         s.replica.Run,
 		FreshAge:    -1, // unless the replica has ever been fresh
 		OwnRevision: c.ownRevision.Load(),
@@ -51,6 +52,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	if newest && report.OwnRevision > 0 {
 		s.ownData = true
 		report.Revision = report.OwnRevision
+		report.Lasting = 0
 		report.FreshAge = 0
 	}
 	live := c.cluster.Live.Load().Candidate

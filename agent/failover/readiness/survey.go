@@ -31,25 +31,6 @@ const (
 
 var errUnopened = errors.New("its replica has not been read yet")
 
-// Outdated records that another host has newer data than this one.
-type Outdated struct {
-	Newer       string // the name of that host
-	own, theirs uint64 // revisions
-	served      uint64 // the record expires once a term after this one is served
-}
-
-func (o *Outdated) String() string {
-	return fmt.Sprintf("its data ends at revision %d, and %s has revision %d", o.own, o.Newer, o.theirs)
-}
-
-// Outdated returns why this host must not serve its data; nil = nothing is known against it.
-func (c *Checker) Outdated() *Outdated {
-	if o := c.outdated.Load(); o != nil && c.cluster.Quorum.State().Served <= o.served {
-		return o
-	}
-	return nil
-}
-
 // NeedsComparison reports whether [Checker.CompareData] has to precede the promotion for term, and drops the result of
 // the last comparison. own means that the host would serve its own datastore. An ordinary failover needs no comparison:
 // this agent has seen its replica catch up with the last master, and the arbiter has compared the standbys.
@@ -74,14 +55,14 @@ func (c *Checker) ReplicaIsNewer(ctx context.Context, patience time.Duration) bo
 	return pos.Term > c.journal.LoadOwnTerm() && pos.Revision > c.LastOwnRevision() && !known
 }
 
-// CompareData asks the other candidates whether one has newer data than this host: than its own datastore if own is
-// true, else than its replica. It waits up to patience for silent ones. It returns nil if none has, and also if that
-// cannot be found out, so that uncertainty does not leave the cluster without a master.
+// CompareData asks the other hosts whether one should serve instead of this one, which has its own datastore if own is
+// true, else its replica. It waits up to patience for silent candidates. It returns nil if none should, and also if that
+// cannot be found out, so that uncertainty does not leave the cluster without a master. [lease.Comparison] decides.
 func (c *Checker) CompareData(ctx context.Context, term uint64, own bool, patience time.Duration) *Outdated {
 	defer c.awaitedCandidates.Store(nil)
 	deadline := c.cluster.Clock() + patience
-	others := map[string]dataPosition{}
-	var mine dataPosition
+	others := map[string]lease.DataPosition{}
+	var mine lease.DataPosition
 	readErr := errUnopened // nil once mine has been read
 	for {
 		state := c.cluster.Quorum.State()
@@ -94,14 +75,15 @@ func (c *Checker) CompareData(ctx context.Context, term uint64, own bool, patien
 		if ctx.Err() != nil || noOwnData {
 			return nil
 		}
-		comparison := newComparison(state, term, mine)
-		if node := comparison.newerHost(others); node != "" && readErr == nil {
-			theirs := others[node]
-			outdated := &Outdated{Newer: node, own: mine.Revision, theirs: theirs.Revision, served: max(state.Served, min(term, theirs.Term))}
-			c.outdated.Store(outdated)
+		comparison := c.newComparison(state, term, mine, own)
+		if outdated := judge(comparison, others, silent); outdated != nil && readErr == nil {
+			if outdated.Binding {
+				c.outdated.Store(outdated)
+				wait.Wake(c.outdatedFound)
+			}
 			return outdated
 		}
-		silent = slices.DeleteFunc(silent, func(node string) bool { return !comparison.waitsFor(node) })
+		silent = slices.DeleteFunc(silent, func(node string) bool { return !comparison.WaitsFor(node) || offPatience })
 		if len(silent) == 0 && readErr == nil {
 			return nil
 		}
@@ -114,39 +96,69 @@ func (c *Checker) CompareData(ctx context.Context, term uint64, own bool, patien
 	}
 }
 
+// newComparison returns the comparison for this host, which holds term. mine is the position of its own datastore if own
+// is true, else that of its replica.
+func (c *Checker) newComparison(s quorum.State, term uint64, mine lease.DataPosition, own bool) lease.Comparison {
+	live := c.cluster.Live.Load()
+	fact := lease.Fact{Epoch: s.Pause.Epoch}
+	_, fact.Confirmers = s.Synced()
+	comparison := lease.Comparison{
+		Node:        c.node,
+		Term:        term,
+		Served:      s.Served,
+		Chosen:      s.Served == 0,
+		Own:         mine,
+		Replica:     !own,
+		WentDown:    own && c.host.Data.WentDown(),
+		Storer:      fact.IsStorer(c.node, c.cluster.Machine),
+		AcceptsLoss: live.AcceptLostWrites || !live.IsSynchronous(),
+	}
+	for _, change := range s.History {
+		if change.Term == term {
+			comparison.Previous = change.Previous
+			comparison.Chosen = comparison.Chosen || change.By != ""
+		}
+	}
+	return comparison
+}
+
 // localPosition returns the position of this host's own datastore if own is true, else that of its replica. An error
 // means that it is not known yet.
-func (c *Checker) localPosition(ctx context.Context, own bool) (dataPosition, error) {
+func (c *Checker) localPosition(ctx context.Context, own bool) (lease.DataPosition, error) {
 	if own {
 		revision, err := c.OwnRevision(ctx)
 		if errors.Is(err, errDiskHangs) || errors.Is(err, context.DeadlineExceeded) {
-			return dataPosition{}, err
+			return lease.DataPosition{}, err
 		}
-		return dataPosition{Term: c.journal.LoadOwnTerm(), Revision: revision}, nil
+		return lease.DataPosition{Term: c.journal.LoadOwnTerm(), Revision: revision}, nil
 	}
 	switch pos := c.host.Follower.Position(); {
 	case pos.Unopened:
-		return dataPosition{}, errUnopened
+		return lease.DataPosition{}, errUnopened
 	case pos.Unusable:
-		return dataPosition{}, nil
+		return lease.DataPosition{}, nil
 	default:
-		return dataPosition{Term: pos.Term, Revision: uint64(pos.Revision)}, nil
+		return lease.DataPosition{Term: pos.Term, Revision: uint64(pos.Revision), Lasting: uint64(pos.Lasting), Answered: uint64(pos.Answered)}, nil
 	}
 }
 
-// handlePosition returns the position of the newest data on this host: its replica or its own datastore.
-func (c *Checker) handlePosition(ctx context.Context, _ string, in positionRequest) (dataPosition, error) {
+// handlePosition returns the position of the newest data on this host: its replica or its own datastore. A voter adds
+// what the last master has told it.
+func (c *Checker) handlePosition(ctx context.Context, _ string, in positionRequest) (lease.DataPosition, error) {
+	acknowledged := c.acknowledgedIn(in.Served)
 	if c.host == nil {
-		return dataPosition{}, nil
+		return lease.DataPosition{Acknowledged: acknowledged}, nil
 	}
 	pos, err := c.localPosition(ctx, false)
-	own := dataPosition{Term: c.journal.LoadOwnTerm(), Revision: c.LastOwnRevision()}
+	own := lease.DataPosition{Term: c.journal.LoadOwnTerm(), Revision: c.LastOwnRevision()}
 	if own.Term > pos.Term && own.Revision > 0 {
 		pos = own
 		if own.Term > in.Served {
 			pos.Inherited = c.inheritedRevision(ctx, in.Served)
 		}
 	}
+	pos.Acknowledged = acknowledged
+	pos.Ready = c.promotable.Load()
 	return pos, err
 }
 
@@ -163,9 +175,10 @@ func (c *Checker) inheritedRevision(ctx context.Context, term uint64) (revision 
 	return revision
 }
 
-// collectPositions asks the candidates that are not in known yet for their positions, all at once, and adds the answers
-// to known. It returns those that did not answer although they are alive or were in sync.
-func (c *Checker) collectPositions(ctx context.Context, state quorum.State, known map[string]dataPosition) (silent []string) {
+// collectPositions asks the candidates and voters that are not in known yet for their positions, all at once, and adds the
+// answers to known. It returns the candidates that did not answer although they are alive or were in sync, beginning with
+// those that had the lasting writes on disk.
+func (c *Checker) collectPositions(ctx context.Context, state quorum.State, known map[string]lease.DataPosition) (silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, positionTimeout)
 	defer cancel()
 	servers, _ := c.cluster.Servers() // without them there is nobody to ask
@@ -173,33 +186,42 @@ func (c *Checker) collectPositions(ctx context.Context, state quorum.State, know
 		_, answered := known[s.Node]
 		return answered || s.Node == c.node
 	})
+	_, confirmers := state.Synced()
+	isStorer := func(node string) bool {
+		return slices.ContainsFunc(confirmers.Storers, func(storer lease.Confirmer) bool { return storer.Node == node })
+	}
+	var storers, others []string
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, s := range servers {
 		member, inGossip := c.cluster.Member(s.Node)
 		liveCandidate := member.Status == gossip.Alive && member.Tags[cluster.TagCandidate] != ""
-		expected := liveCandidate || slices.Contains(state.InSync, s.Node)
-		if inGossip && !expected {
+		expected := liveCandidate || slices.Contains(state.InSync, s.Node) || isStorer(s.Node)
+		if inGossip && !expected && member.Status != gossip.Alive {
 			continue
 		}
 		wg.Go(func() {
 			pos, err := c.askPosition(ctx, s.Node, state.Served)
 			mu.Lock()
 			defer mu.Unlock()
-			if err == nil {
+			switch {
+			case err == nil:
 				known[s.Node] = pos
-			} else if expected {
-				silent = append(silent, s.Node)
+			case isStorer(s.Node):
+				storers = append(storers, s.Node)
+			case expected:
+				others = append(others, s.Node)
 			}
 		})
 	}
 	wg.Wait()
-	slices.Sort(silent)
-	return silent
+	slices.Sort(storers)
+	slices.Sort(others)
+	return append(storers, others...)
 }
 
 // askPosition asks node how new its data is.
-func (c *Checker) askPosition(ctx context.Context, node string, served uint64) (pos dataPosition, err error) {
+func (c *Checker) askPosition(ctx context.Context, node string, served uint64) (pos lease.DataPosition, err error) {
 	err = c.cluster.Port.PostJSON(ctx, node, PathPosition, positionRequest{served}, &pos)
 	return pos, err
 }
@@ -207,19 +229,7 @@ func (c *Checker) askPosition(ctx context.Context, node string, served uint64) (
 // Problems returns why this host does not start its control plane, or should not run it.
 func (c *Checker) Problems() []api.Problem {
 	if o := c.Outdated(); o != nil {
-		do := fmt.Sprintf("%s takes over if it is ready; if it does not, `sudo relevo failover %[1]s --force`. "+
-			"Only if its data is lost for good: `sudo relevo failover %s --force` serves the older data", o.Newer, c.node)
-		if c.cluster.Quorum.State().Pause.Phase == quorum.Paused {
-			do = "`sudo relevo resume`; then " + do
-		}
-		return []api.Problem{{
-			Severity: api.Critical,
-			Code:     api.CodeDataOutdated,
-			Values:   api.Values{Node: c.node, Other: o.Newer},
-			What:     c.node + " does not serve, since " + o.Newer + " has newer data",
-			Why:      o.String(),
-			Do:       do,
-		}}
+		return []api.Problem{c.describeOutdated(o)}
 	}
 	if silent := c.awaitedCandidates.Load(); silent != nil && len(*silent) > 0 {
 		nodes := strings.Join(*silent, ", ")

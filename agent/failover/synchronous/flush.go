@@ -41,13 +41,15 @@ func (f *flusher) run(ctx context.Context) {
 			wait.On(ctx, f.due)
 			continue
 		}
-		if err := g.host.Source.Flush(); err != nil {
+		if err := g.host.Source.Flush(ctx); err != nil {
+			g.update(func() { g.observed.flushErr = err })
 			g.cluster.WarnOnce("the datastore's writes do not reach the disk", err)
 			wait.For(ctx, time.Second)
 			continue
 		}
 		stored = revision
 		g.mu.Lock()
+		g.observed.flushErr = nil
 		if ctx.Err() == nil {
 			g.stepLocked(lease.Stored{Confirmer: self, Revision: revision})
 		}

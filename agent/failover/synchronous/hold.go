@@ -14,7 +14,7 @@ import (
 
 // readLimit is how long held answers wait for the datastore's revision before the gate counts as broken. It is long: a
 // busy SD card stops etcd for many seconds. All writes wait then anyway, and it is the worst moment to serve unprotected.
-const readLimit = lease.StoreLimit
+const readLimit = 25 * time.Second
 
 // startPatience is how long the first answer of a starting API waits for a datastore that has never been read.
 const startPatience = 3 * time.Second
@@ -39,6 +39,7 @@ func (g *Guard) runRuleActions(ctx context.Context) {
 		}
 		switch action := pending[0].(type) {
 		case lease.Open:
+			action.Stopped = g.heldUnflushed.Swap(false) || action.Stopped // both reset the clients that wait
 			closeQueue(&action)
 			closeQueue = func(*lease.Open) {}
 			g.openGate(ctx, action.Stopped)
@@ -80,6 +81,7 @@ func (g *Guard) shutGate(ctx context.Context, readers *sync.WaitGroup, shutID ui
 	readers.Go(func() { flusher.run(ctx) })
 	readers.Go(func() {
 		if err := g.readQueue(ctx, queue, flusher, shutID); ctx.Err() == nil {
+			g.flushBeforeBreak(ctx)
 			g.reportBroken(shutID, err)
 		}
 	})
@@ -100,7 +102,11 @@ func (g *Guard) shutGate(ctx context.Context, readers *sync.WaitGroup, shutID ui
 // cannot go on. A disk that hangs may block it, so closing the queue does not wait for it; only the agent's end does.
 func (g *Guard) readQueue(ctx context.Context, queue gate.Queue, flusher *flusher, shutID uint64) error {
 	slow := time.AfterFunc(readLimit, func() {
-		g.reportBroken(shutID, fmt.Errorf("the datastore did not tell its revision within %v", readLimit))
+		began := g.readingSince.Load()
+		g.flushBeforeBreak(ctx)
+		if began != 0 && g.readingSince.Load() == began {
+			g.reportBroken(shutID, fmt.Errorf("the datastore did not tell its revision within %v", readLimit))
+		}
 	})
 	defer slow.Stop()
 	var packet uint32          // the newest that is held; 0 = none
@@ -108,7 +114,9 @@ func (g *Guard) readQueue(ctx context.Context, queue gate.Queue, flusher *flushe
 	newlyShut := true          // the rule has just been installed, or put back after a flush
 	for {
 		slow.Reset(readLimit)
+		g.readingSince.Store(int64(g.cluster.Clock()))
 		held, err := g.readRevision(ctx, packet, patience)
+		g.readingSince.Store(0)
 		slow.Stop()
 		switch {
 		case err == nil:
@@ -128,6 +136,14 @@ func (g *Guard) readQueue(ctx context.Context, queue gate.Queue, flusher *flushe
 		} else if err != nil {
 			return fmt.Errorf("the packet queue broke: %w", err)
 		}
+	}
+}
+
+// flushBeforeBreak keeps a gate that is about to give up from acknowledging a write that no disk has. It waits for a flush
+// of the datastore, however long that takes. If the flush fails, the held answers will be dropped instead of released.
+func (g *Guard) flushBeforeBreak(ctx context.Context) {
+	if err := g.host.Source.Flush(ctx); err != nil && ctx.Err() == nil {
+		g.heldUnflushed.Store(true)
 	}
 }
 

@@ -18,7 +18,7 @@ type observed struct {
 	confirmers []string
 	late       map[string]lease.Time // when each standby was late last
 	broken     error                 // why answers cannot be held
-	unstored   bool                  // see [lease.Gate.Unstored]
+	flushErr   error                 // of the last flush of the datastore
 	flushes    int                   // how often another program has flushed the firewall
 	flushedAt  lease.Time
 }
@@ -26,6 +26,8 @@ type observed struct {
 const (
 	// lateReportPeriod is how long the status says that a standby was late. It outlasts its exclusion from the set.
 	lateReportPeriod = 2 * time.Minute
+	// holdReportedAfter is the wait for a disk from which the status reports it. A sound card is faster.
+	holdReportedAfter = time.Second
 	// flushReportPeriod is how long the status reports a flush of the firewall.
 	flushReportPeriod = 10 * time.Minute
 )
@@ -55,15 +57,29 @@ func (g *Guard) recordLate(node string, now lease.Time) {
 	g.observed.late[node] = now
 }
 
-// recordUnstored logs when writes begin to pass without a disk. The caller holds the lock.
-func (g *Guard) recordUnstored() {
-	if g.machine.Unstored() && !g.observed.unstored {
-		g.cluster.Log.Error(unstoredWhy + ": the API answers without waiting for that")
+// describeHold returns for how long the API's answers have waited for a disk, and why. It returns nil if they do not, or
+// have only just begun to. The caller holds the lock.
+func (g *Guard) describeHold() *api.Hold {
+	if g.machine == nil || g.machine.IsOpen() {
+		return nil
 	}
-	g.observed.unstored = g.machine.Unstored()
+	since := g.machine.UnstoredSince()
+	if reading := lease.Time(g.readingSince.Load()); reading != 0 && g.duty.Serves {
+		since = min(since, reading)
+	}
+	waited := g.cluster.Clock() - since
+	if waited < holdReportedAfter {
+		return nil
+	}
+	hold := &api.Hold{Seconds: waited.Round(time.Second).Seconds(), Why: "no disk has stored the last write"}
+	switch {
+	case g.observed.flushErr != nil:
+		hold.Why += ": " + g.observed.flushErr.Error()
+	case !g.duty.Recorded:
+		hold.Why = "the voters have not stored that " + g.cluster.Config.Node + " serves"
+	}
+	return hold
 }
-
-var unstoredWhy = fmt.Sprintf("the datastore's or the voters' disks have not stored a write within %v", lease.StoreLimit)
 
 // Writes reports whether the writes of this master would outlive it, and if not, why; nil = this host is not the master.
 func (g *Guard) Writes() *api.Writes {
@@ -81,11 +97,8 @@ func (g *Guard) Writes() *api.Writes {
 	if g.machine != nil {
 		writes.Stored = slices.Sorted(slices.Values(g.machine.Storers()))
 	}
+	writes.Held = g.describeHold()
 	switch {
-	case o.unstored:
-		writes.Protected = false
-		writes.Why = unstoredWhy + ", so a power cut may lose the last ones"
-		writes.Do = "`relevo health` and `journalctl -k` show which disk is busy or fails; this ends when it answers"
 	case writes.Protected:
 	case !writes.Synchronous:
 		writes.Why = "replication is not synchronous"

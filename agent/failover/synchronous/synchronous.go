@@ -4,6 +4,7 @@
 //	API ──▶ kernel holds the packet ──▶ hold.go reads the revision ──▶ Gate ──▶ the packet passes
 //	datastore ──▶ stream ──▶ standby's memory and disk ──▶ confirm.go ─▶ Gate
 //	datastore ──▶ flush.go ──▶ the master's disk ──────────────────────▶ Gate
+//	Gate ──▶ acknowledged.go ──▶ the disks of the other voters
 //
 // The gate is "shut" while a firewall rule in the kernel holds the API's packets in a queue, and "open" without the
 // rule. The confirmers are the standbys that the packets wait for. This package changes the rule through package
@@ -39,46 +40,53 @@ type Guard struct {
 	readiness  *readiness.Checker
 	timeline   *timeline.Log
 
-	dutyChanged       <-chan struct{}
-	reconsider        chan struct{} // wakes Run after a change of the configuration
-	reoffer           chan struct{} // wakes runConfirmer likewise
-	ruleActionAdded   chan struct{} // ruleActions has grown
-	confirmerRequests chan lease.AskConfirmers
-	announcements     chan lease.Announce
-	timer             *time.Timer
-	leaving           atomic.Bool // the agent is about to end
+	dutyChanged          <-chan struct{}
+	reconsider           chan struct{} // wakes Run after a change of the configuration
+	reoffer              chan struct{} // wakes runConfirmer likewise
+	ruleActionAdded      chan struct{} // ruleActions has grown
+	acknowledgedMore     chan struct{} // wakes tellVoters
+	acknowledgedUrgently chan struct{} // ends its pause
+	confirmerRequests    chan lease.AskConfirmers
+	announcements        chan lease.Announce
+	timer                *time.Timer
+	leaving              atomic.Bool  // the agent is about to end
+	heldUnflushed        atomic.Bool  // see flushBeforeBreak
+	readingSince         atomic.Int64 // when the read of the revision that is under way began; 0 = there is none
 
-	mu          sync.Mutex
-	changed     sync.Cond   // see waitUntil
-	confirming  bool        // as a standby it has a call to the master open
-	machine     *lease.Gate // the state machine that decides; nil = the duty is not known yet
-	duty        lease.Duty
-	wakeAt      lease.Time     // when timer fires
-	sweepAt     lease.Time     // when applyDuty next removes a stray rule
-	ruleActions []lease.Action // Shut and Open; the first may be under way
-	queue       gate.Queue     // of the newest rule; nil = there has been none
-	callCounts  map[string]int // how often each standby has called, see serveConfirm
-	observed    observed
+	mu           sync.Mutex
+	changed      sync.Cond   // see waitUntil
+	confirming   bool        // as a standby it has a call to the master open
+	machine      *lease.Gate // the state machine that decides; nil = the duty is not known yet
+	duty         lease.Duty
+	wakeAt       lease.Time             // when timer fires
+	sweepAt      lease.Time             // when applyDuty next removes a stray rule
+	ruleActions  []lease.Action         // Shut and Open; the first may be under way
+	queue        gate.Queue             // of the newest rule; nil = there has been none
+	callCounts   map[string]int         // how often each standby has called, see serveConfirm
+	acknowledged readiness.Acknowledged // see recordAcknowledged
+	observed     observed
 }
 
 // New makes a Guard. h is nil on a host that is no candidate.
 func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, r *readiness.Checker, t *timeline.Log) *Guard {
 	g := &Guard{
-		cluster:           c,
-		host:              h,
-		mastership:        m,
-		readiness:         r,
-		timeline:          t,
-		dutyChanged:       c.WatchDuty(),
-		reconsider:        make(chan struct{}, 1),
-		reoffer:           make(chan struct{}, 1),
-		ruleActionAdded:   make(chan struct{}, 1),
-		confirmerRequests: make(chan lease.AskConfirmers, 1),
-		announcements:     make(chan lease.Announce, 1),
-		timer:             time.NewTimer(lease.Forever),
-		wakeAt:            lease.Forever,
-		callCounts:        map[string]int{},
-		observed:          observed{late: map[string]lease.Time{}},
+		cluster:              c,
+		host:                 h,
+		mastership:           m,
+		readiness:            r,
+		timeline:             t,
+		dutyChanged:          c.WatchDuty(),
+		reconsider:           make(chan struct{}, 1),
+		reoffer:              make(chan struct{}, 1),
+		ruleActionAdded:      make(chan struct{}, 1),
+		acknowledgedMore:     make(chan struct{}, 1),
+		acknowledgedUrgently: make(chan struct{}, 1),
+		confirmerRequests:    make(chan lease.AskConfirmers, 1),
+		announcements:        make(chan lease.Announce, 1),
+		timer:                time.NewTimer(lease.Forever),
+		wakeAt:               lease.Forever,
+		callCounts:           map[string]int{},
+		observed:             observed{late: map[string]lease.Time{}},
 	}
 	g.changed.L = &g.mu
 	g.ApplyConfig()
@@ -109,6 +117,7 @@ func (g *Guard) Run(ctx context.Context) error {
 	defer wg.Wait()
 	wg.Go(func() { g.runRuleActions(ctx) })
 	wg.Go(func() { g.runConfirmer(ctx) })
+	wg.Go(func() { g.tellVoters(ctx) })
 	shutAtStart := g.host.Gate.IsShut()
 	for {
 		select {
@@ -213,7 +222,7 @@ func (g *Guard) stepLocked(ev lease.Event) {
 		}
 	}
 	g.recordConfirmers()
-	g.recordUnstored()
+	g.recordAcknowledged()
 	g.changed.Broadcast()
 	if at := g.machine.Wake(); at < g.wakeAt {
 		g.wakeAt = at

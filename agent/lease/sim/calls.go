@@ -83,18 +83,19 @@ func (n *node) sendReport() {
 	fact := n.raft.applied
 	if master := n.w.node(fact.Holder); master != nil && n.canCopyFrom(master, fact.Term) {
 		if n.gate != nil {
-			n.updateReplica(master, master.datastore)
+			n.updateReplica(master, master.datastore, master.gate.Answered())
 		}
 		n.freshAt = now
 		n.replicaTerm = master.datastoreTerm
 	}
 	if n.gate != nil {
 		report.Run = n.store.replicaRun
-		report.Revision = uint64(n.replica.head()) + n.replicaTerm<<20 // each promotion raises the revisions
+		report.Revision = revisionIn(n.replicaTerm, n.replica.head())
+		report.Lasting = revisionIn(n.replicaTerm, n.replica.lastingHead())
 		report.Doubt = n.rehearsalFailed
 		report.WentDown = n.wentDown
 		if n.datastoreTerm > 0 {
-			report.OwnRevision = uint64(n.datastore.head()) + n.datastoreTerm<<20
+			report.OwnRevision = revisionIn(n.datastoreTerm, n.datastore.head())
 		}
 		report.Asynchronous = n.asynchronous
 	}
@@ -106,11 +107,12 @@ func (n *node) sendReport() {
 		report.FreshAge = 0
 		if n.gate != nil {
 			report.Revision = report.OwnRevision
+			report.Lasting = 0
 		}
 	}
 	hasReplica := n.replicaTerm > 0 && n.replicaTerm >= fact.ServedTerm
-	report.Ready = (hasOwnData || hasReplica) && n.units == down && n.phase() == lease.Standby && !n.diskFull
-	if n.outdatedIn != 0 && n.outdatedIn == fact.ServedTerm {
+	report.Ready = (hasOwnData || hasReplica) && n.units == down && n.phase() == lease.Standby && !n.diskFull && !n.unfit
+	if n.isOutdated() {
 		report.Ready = false
 		report.Reason = lease.ReasonOutdated
 	}

@@ -53,3 +53,10 @@ func TestNegativeControlsLasting(t *testing.T) {
 		t.Run(off, func(t *testing.T) { powerCuts.mustBreak(t, off, nil) })
 	}
 }
+
+// TestNegativeControlsNewest: without L6 an old image is served, and without L7 the API does not return.
+func TestNegativeControlsNewest(t *testing.T) {
+	for off, f := range map[string]family{"acknowledged": oldImage, "lasting only": unfitStandbys} {
+		t.Run(off, func(t *testing.T) { f.mustBreak(t, off, nil) })
+	}
+}

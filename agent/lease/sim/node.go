@@ -398,9 +398,7 @@ func (n *node) promote(job int, term uint64, step int) {
 		case step == stepVerify && n.forfeits(term):
 			n.stepHolder(lease.StepDown{Term: term, Why: "it has restarted", Automatic: true})
 			return
-		case step == stepVerify && n.newerStandby() != nil:
-			n.outdatedIn = n.raft.applied.ServedTerm
-			n.stepHolder(lease.StepDown{Term: term, To: n.newerStandby().name, Why: "its data is outdated", Automatic: true})
+		case step == stepVerify && n.givesPrecedence(term):
 			return
 		case step == stepInstall:
 			if n.gate != nil {

@@ -49,6 +49,7 @@ func (w *world) onCommitted(n *node, f lease.Fact) {
 		w.violate("term %d follows term %d", f.Term, w.lastTerm)
 	}
 	w.lastTerm = f.Term
+	w.holders[f.Term] = f.Holder
 	if f.Term > 1 {
 		w.result.Failovers++
 		if f.Pause != lease.Running {
@@ -60,7 +61,7 @@ func (w *world) onCommitted(n *node, f lease.Fact) {
 // Run simulates the cluster and the faults that cfg describes, ends the faults, and waits until the cluster has
 // recovered or a rule is broken.
 func Run(cfg Config) Result {
-	w := &world{cfg: cfg, rng: newDice(cfg.Seed, 0x7265_6c65_766f)}
+	w := &world{cfg: cfg, rng: newDice(cfg.Seed, 0x7265_6c65_766f), holders: map[uint64]string{}}
 	w.timings = lease.Timings{TTL: []time.Duration{3, 6, 6, 10}[w.rng.IntN(4)] * time.Second}
 	w.timings.TTL = cmp.Or(cfg.TTL, w.timings.TTL)
 	w.clientDice = newDice(cfg.Seed, 0x636c_6965_6e74)
@@ -171,6 +172,9 @@ func (w *world) plan() {
 	if w.cfg.Cards {
 		faults = slices.Concat(faults, cardFaults)
 	}
+	if w.cfg.Unfit {
+		faults = slices.Concat(faults, unfitFaults)
+	}
 	for i := range count {
 		at := 5*time.Second + time.Duration(w.rng.Int64N(int64(w.cfg.Length)))
 		if w.chance(0.3) {
@@ -242,9 +246,9 @@ func (w *world) countSettled() {
 	w.after(time.Second, w.countSettled)
 }
 
-// isHeldUp reports whether a fault lasts that only time ends: a freeze, a stall, or an agent that cannot exit.
+// isHeldUp reports whether a fault lasts that only time ends: a freeze, a stall, a busy card, or an agent that cannot exit.
 func (n *node) isHeldUp() bool {
-	return n.frozen || (n.stalled() && n.disk.fault == diskSound) || n.w.now < n.exitAt
+	return n.frozen || (n.stalled() && n.disk.fault == diskSound) || n.w.now < max(n.exitAt, n.flushesWaitUntil)
 }
 
 // masters returns the number of hosts that serve as the master on a sound disk.
@@ -261,6 +265,9 @@ func (w *world) masters() int {
 // dataLeft reports whether a candidate still has data that is new enough for the arbiter to promote it by itself. If
 // the disk with the only fresh copy was lost, no host becomes the master without an operator.
 func (w *world) dataLeft() bool {
+	if w.cfg.Unfit {
+		return w.fitHostHasLastingWrites()
+	}
 	if w.spareBoard != nil && w.spareBoard.served {
 		return false // the spare board served with its copied card, and was taken away
 	}
@@ -286,7 +293,7 @@ func (w *world) dataLeft() bool {
 
 // checkLiveness records a violation unless the mended cluster has exactly one master, or has lost its data.
 func (w *world) checkLiveness() {
-	if !w.dataLeft() {
+	if w.result.MasterOwed = w.dataLeft(); !w.result.MasterOwed {
 		return
 	}
 	if live := w.masters(); live != 1 {

@@ -116,6 +116,7 @@ func (cfg *Config) switches() map[string]*bool {
 		"noexeccondition": &cfg.NoExecCondition, "nostartmargin": &cfg.NoStartMargin, "noconfirm": &cfg.NoConfirm,
 		"lyingfence": &cfg.LyingFence, "nomemory": &cfg.NoMemory, "nocatchup": &cfg.NoCatchUp, "noreserve": &cfg.NoReserve,
 		"nopledges": &cfg.NoPledges, "nosilentwait": &cfg.NoSilentWait, "cards": &cfg.Cards,
+		"unfit":   &cfg.Unfit,
 		"clients": &cfg.Clients, "writes": &cfg.Writes, "asynchronous": &cfg.Asynchronous,
 		"disks": &cfg.Disks, "handicaps": &cfg.Handicaps, "lasting": &cfg.Lasting, "blind": &cfg.Blind, "onetime": &cfg.OneTime,
 		"lagging": &cfg.Lagging, "punctual": &cfg.Punctual, "realvoters": &cfg.RealVoters,

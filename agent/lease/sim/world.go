@@ -45,6 +45,7 @@ type Config struct {
 	RealVoters      bool          // they hold a pre-vote, are never eager, and always pledge to their own host
 	Disks           bool          // disks fail while their hosts live on
 	Cards           bool          // with Writes: cards are busy, and all standbys confirm
+	Unfit           bool          // with Cards: standbys become unfit, a host dies, the master gets an old image
 	Handicaps       bool          // hosts get firewalls and full disks
 	Lasting         bool          // failed disks and handicaps are never repaired
 	Calm            time.Duration // no fault happens for so long at the beginning
@@ -55,26 +56,27 @@ type Config struct {
 
 // Result tells what happened in one schedule.
 type Result struct {
-	Violation string // the broken rule; "" = none
-	Unsafe    bool   // it is a rule of safety, not of liveness
-	Failovers int
-	Fenced    int           // hosts that the fence switched off
-	Pledged   int           // renewals by pledges
-	Resumed   int           // silent control planes that got their lease back
-	Stops     int           // of a control plane, by its agent
-	Exposure  time.Duration // the longest time for which a thawed host ran, unheard, beside the new master
-	Steps     int
-	Faults    []string
-	Planned   int // the number of faults that the seed planned
-	Hosts     int
-	Ops       []Op   // what clients saw of (term, holder)
-	Views     []View // what each host showed locally
-	Writes    []Write
-	Lossless  int   // terms for which the arbiter promised that no write is lost
-	Lost      []int // acknowledged lasting writes that the master lacks in the end
-	Misled    bool  // at a power cut or a promotion, the voters listed a storer whose disk lacked an answered write
-	Silent    bool  // the master held answers back for long in the end
-	Protected bool  // a standby confirmed writes in the end
+	Violation  string // the broken rule; "" = none
+	Unsafe     bool   // it is a rule of safety, not of liveness
+	Failovers  int
+	Fenced     int           // hosts that the fence switched off
+	Pledged    int           // renewals by pledges
+	Resumed    int           // silent control planes that got their lease back
+	Stops      int           // of a control plane, by its agent
+	Exposure   time.Duration // the longest time for which a thawed host ran, unheard, beside the new master
+	Steps      int
+	Faults     []string
+	Planned    int // the number of faults that the seed planned
+	Hosts      int
+	Ops        []Op   // what clients saw of (term, holder)
+	Views      []View // what each host showed locally
+	Writes     []Write
+	Lossless   int   // terms for which the arbiter promised that no write is lost
+	Lost       []int // acknowledged lasting writes that the master lacks in the end
+	Misled     bool  // at a power cut or a promotion, the voters listed a storer whose disk lacked an answered write
+	Silent     bool  // the master held answers back for long in the end
+	MasterOwed bool  // in the end a host had data with which it had to become the master by itself
+	Protected  bool  // a standby confirmed writes in the end
 
 	FailedAt time.Duration // when the last disk failed, or the fault after a lasting handicap came
 	Role     string        // of the host with that handicap
@@ -130,6 +132,7 @@ type world struct {
 	lastRun          uint64             // see [lease.Confirmer]
 	lastAnswered     map[uint64]*row    // the last write that was acknowledged, by term
 	losslessPromises map[string]promise // by the host that is to get the term
+	holders          map[uint64]string  // by term
 	chosenRuns       map[uint64]uint64  // by term
 	lastDelayedWrite *row               // the last lasting write whose answer took so long that the gate may have given up on a disk
 	losslessStarts   map[uint64]*row    // the datastore with which a term with a promise began, by term

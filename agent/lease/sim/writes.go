@@ -56,12 +56,12 @@ type store struct {
 	wentDown                   bool
 	asynchronous               bool // it is set not to confirm
 	rehearsalFailed            bool // its rehearsal has failed
+	newest
 
 	heardRuns        map[uint64]uint64 // by machine, as they reported to this host
 	gate             *lease.Gate
 	ticksAt          lease.Time // when the next timer of the gate fires; 0 = none runs
 	flushing         bool
-	outdatedIn       uint64        // the served term in which it found a standby with newer data
 	flushesWaitUntil time.Duration // until then no flush ends
 	gateShut         bool          // the kernel's rule, which outlives the agent
 	heldAnswers      []*row        // the answers that wait in the kernel, or in the API's sockets
@@ -148,23 +148,8 @@ func (w *world) checkPromise(term uint64) {
 	}
 }
 
-// newerStandby plays readiness.CompareData for a master that went down and would serve its own datastore again. It
-// returns the reachable standby with the most writes that n lacks, or nil if there is none. The real function also
-// waits for silent standbys.
-func (n *node) newerStandby() (newest *node) {
-	if served := n.raft.applied.ServedTerm; !n.wentDown || served == 0 || n.datastoreTerm < served {
-		return nil
-	}
-	data := n.datastore
-	for _, m := range n.w.nodes {
-		// Hosts are asked by name, so a board with a copy of this one's card is not.
-		if m.name != n.name && n.reaches(m) && m.replicaTerm == n.datastoreTerm && m.replica != data && m.replica.has(data) {
-			newest = m
-			data = m.replica
-		}
-	}
-	return newest
-}
+// powerCutJump is by how much the revisions jump after a power cut, so that none is given out twice.
+const powerCutJump = 1 << 12
 
 // install plays the step of a takeover that makes the replica the datastore, unless the host's own datastore is the
 // newest. If the arbiter has said that this failover loses no write, it checks that.
@@ -176,6 +161,9 @@ func (n *node) install(term uint64) {
 		n.replica = nil
 		n.replicaOnDisk = nil
 	}
+	if n.datastoreTerm <= servedTerm {
+		n.inherited = n.datastore
+	}
 	promisedLossless := n.w.losslessPromises[n.name] == promise{term, n.store.replicaRun}
 	if n.datastoreTerm != term && promisedLossless && !n.wentDown {
 		n.w.losslessStarts[term] = n.datastore
@@ -184,6 +172,9 @@ func (n *node) install(term uint64) {
 	}
 	if !n.datastore.has(n.w.lastAnswered[term]) { // this host went down and nobody could follow, so no change of master lost these writes
 		n.w.lastAnswered[term] = n.datastore
+	}
+	if r := n.datastore; n.wentDown && r != nil {
+		n.datastore = &row{r.id, r.revision + powerCutJump, r, r.lasting}
 	}
 	n.datastoreOnDisk = n.datastore
 	n.wentDown = false
@@ -196,12 +187,13 @@ func (n *node) stream() {
 	}
 	data := n.datastore
 	term := n.datastoreTerm
+	answered := n.gate.Answered()
 	for _, m := range n.w.nodes {
 		lags := m.asynchronous && n.w.cfg.Lagging
 		if m != n && m.candidate && !lags && m.passesFirewall(n, overHTTP) {
 			n.w.send(n, m, func() {
 				if m.raft.applied.Term == term && m.phase() == lease.Standby && m.canStoreData() && !m.replica.has(data) {
-					m.updateReplica(n, data)
+					m.updateReplica(n, data, answered)
 				}
 			})
 		}
@@ -209,11 +201,15 @@ func (n *node) stream() {
 }
 
 // updateReplica updates this standby's replica in memory to data, the datastore of master, and confirms that unless
-// replication is asynchronous. A full copy goes to the disk at once, and other updates only now and then.
-func (n *node) updateReplica(master *node, data *row) {
+// replication is asynchronous. A full copy goes to the disk at once, and other updates only now and then. answered is
+// what the master's gate said of its answers when it sent data.
+func (n *node) updateReplica(master *node, data *row, answered int64) {
 	if !data.has(n.replica) { // the replica has diverged, so the standby makes a full copy
 		n.newRun()
 		n.replicaOnDisk = data
+	}
+	if n.replica != data {
+		n.answeredWith[data] = answered
 	}
 	n.replica = data
 	if n.w.chance(0.05) || n.replicaTerm != master.datastoreTerm {
@@ -239,6 +235,9 @@ func (n *node) confirmTo(master *node, term uint64) {
 			}
 		})
 	}
+	if n.unfit {
+		return
+	}
 	n.w.send(n, master, func() {
 		if master.datastoreTerm == term {
 			master.stepGate(stored)
@@ -257,10 +256,14 @@ func (n *node) newRun() {
 // as the last agent left it.
 func (n *node) startGate() {
 	n.newRun()
+	if n.answeredWith == nil {
+		n.answeredWith = map[*row]int64{}
+	}
 	n.replica = n.replicaOnDisk
 	n.ticksAt = 0
 	n.flushing = false
-	n.outdatedIn = 0
+	n.outdated = nil
+	n.toldAt = 0
 	n.gate = lease.NewGate(n.gateShut, n.store.replicaRun<<32) // each process has its own range of IDs
 	n.tellDuty()
 }
@@ -270,7 +273,7 @@ func (n *node) tellDuty() {
 	d := n.holder.Duty()
 	d.Wanted = !n.w.cfg.Asynchronous
 	d.Installed = n.datastoreTerm == d.Term && n.raft.applied.ServedTerm != 0
-	d.Expects = slices.ContainsFunc(n.w.nodes, func(m *node) bool { return m != n && m.candidate && m.agentUp && !m.asynchronous })
+	d.Expects = slices.ContainsFunc(n.w.nodes, func(m *node) bool { return m != n && m.candidate && m.agentUp && !m.asynchronous && !m.unfit })
 	n.stepGate(d)
 }
 
@@ -312,6 +315,7 @@ func (n *node) doGateAction(a lease.Action) {
 		n.afterLocal(0, func() { n.stepHolder(lease.Answering(a)) })
 	case lease.Pass:
 		n.releaseAnswers(int(a.Packet))
+		n.tellVoters()
 	case lease.AskConfirmers:
 		to := w.leaderOf(n)
 		pid := n.pid

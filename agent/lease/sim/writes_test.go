@@ -128,3 +128,38 @@ func TestNoLastingWriteIsLost(t *testing.T) {
 		t.Error("nothing was tested")
 	}
 }
+
+// unfitStandbys holds the promise that the cluster waits only for data that exists: while a quorum runs, and a fit host is
+// known to have every lasting write, the API returns, with those writes. The simulator checks the first half itself.
+var unfitStandbys = family{
+	name:  "unfit standbys",
+	exact: true,
+	config: func(seed uint64) Config {
+		return Config{Seed: seed, Length: 2 * time.Minute, Calm: 30 * time.Second, Faults: 2 + int(seed%7), Writes: true, Cards: true, Unfit: true,
+			Hosts: 3 + int(seed%2), Only: []string{"standby unfit", "death after a blackout", "power cut", "blackout", "card busy", "agent killed"}}
+	},
+	promise: func(cfg Config, r Result) error {
+		return errors.Join(powerCuts.promise(cfg, r), wordOfTheArbiter.promise(cfg, r))
+	},
+}
+
+func TestAPIReturnsBesideUnfitStandbys(t *testing.T) {
+	owed := 0
+	n := *schedules / 10
+	unfitStandbys.play(t, n, func(_ Config, r Result) {
+		if r.MasterOwed {
+			owed++
+		}
+	})
+	t.Logf("in %d of %d schedules a fit host was known to have the lasting writes", owed, n)
+	if owed < n/2 {
+		t.Error("too few: nothing was tested")
+	}
+}
+
+// oldImage boots the master from an old image, long before its standbys.
+var oldImage = family{name: "old image", exact: true, promise: powerCuts.promise, config: func(seed uint64) Config {
+	return Config{Seed: seed, Length: 5 * time.Minute, Calm: 30 * time.Second, Faults: 1, Writes: true, Cards: true, Unfit: true, Hosts: 3, Only: []string{"old image"}}
+}}
+
+func TestOldImageLosesNoWrite(t *testing.T) { oldImage.play(t, *schedules/100, nil) }

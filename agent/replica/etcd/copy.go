@@ -259,6 +259,11 @@ func (c *Copy) Commit(ctx context.Context) error {
 	if !c.HasPendingChanges() {
 		return nil
 	}
+	return c.Rewrite(ctx)
+}
+
+// Rewrite commits even if nothing is pending. After a failed flush, the last commit may be only in the page cache.
+func (c *Copy) Rewrite(ctx context.Context) error {
 	if err := c.update(c.writePending); err != nil {
 		c.writeErr = err
 		return errors.Join(err, c.Rollback(ctx))

@@ -10,5 +10,6 @@ const (
 	offCompaction  = false // the mark moves without deleting rows, as up to release 7 on a slow host or a full disk
 	offRepair      = false // the rows that such a release has left below the mark are not deleted
 	offFloor       = false // the jump of a restored backup ignores Notes.Floor
+	offRewrite     = false // a flush that follows a failed one counts without the WAL having been written again
 	offRange       = false // a scan of the table is not compared with an index
 )

@@ -166,7 +166,7 @@ func (c *Copy) SetNotes(ctx context.Context, notes revlog.Notes) error {
 		return nil
 	}
 	return c.inTx(ctx, func(tx *sql.Tx) error {
-		if err := writeNotes(ctx, tx, notes); err != nil {
+		if err := updateNotes(ctx, tx, c.notes, notes); err != nil {
 			return err
 		}
 		c.notes = notes
@@ -396,6 +396,14 @@ func (c *Copy) Commit(ctx context.Context) error {
 		return errors.Join(c.writeErr, c.reload(context.WithoutCancel(ctx)))
 	}
 	return nil
+}
+
+// Rewrite writes the committed rows to the disk again, after a Commit has failed. See [Flusher].
+func (c *Copy) Rewrite(ctx context.Context) error {
+	if err := rewriteWAL(ctx, c.db, c.path); err != nil {
+		return err
+	}
+	return Sync(c.path)
 }
 
 // Rollback discards the open transaction. Revision and Notes return to what is committed.

@@ -3,6 +3,7 @@ package kine
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"relevo.dev/relevo/agent/replica/revlog"
 )
@@ -58,7 +59,21 @@ func writeNotes(ctx context.Context, q querier, notes revlog.Notes) error {
 	if _, err := q.ExecContext(ctx, createNotesTable); err != nil {
 		return fmt.Errorf("write relevo's notes: %w", err)
 	}
-	for _, kv := range notes.Pairs() {
+	return writeNotePairs(ctx, q, notes.Pairs())
+}
+
+// updateNotes is writeNotes for a database whose notes are stored. It writes only what differs, since a standby calls it
+// at each commit.
+func updateNotes(ctx context.Context, q querier, stored, notes revlog.Notes) error {
+	if stored.Cluster == "" { // the table may be missing
+		return writeNotes(ctx, q, notes)
+	}
+	unchanged := stored.Pairs()
+	return writeNotePairs(ctx, q, slices.DeleteFunc(notes.Pairs(), func(kv [2]string) bool { return slices.Contains(unchanged, kv) }))
+}
+
+func writeNotePairs(ctx context.Context, q querier, pairs [][2]string) error {
+	for _, kv := range pairs {
 		if _, err := q.ExecContext(ctx, `INSERT INTO relevo(key, value) VALUES(?, ?) ON CONFLICT(key) DO UPDATE SET value=excluded.value`, kv[0], kv[1]); err != nil {
 			return fmt.Errorf("write relevo's notes: %w", err)
 		}

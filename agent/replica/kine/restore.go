@@ -243,21 +243,3 @@ func Sync(path string) error {
 	}
 	return durable.Sync(path)
 }
-
-// Flush waits until everything that a running kine has committed is on disk. It only has to sync the WAL: SQLite
-// itself syncs the database before it reuses the WAL, and the directory when it writes a new WAL's header. fdatasync
-// leaves out the file's times, and so takes one flush of the disk instead of two.
-func Flush(path string) error {
-	wal, err := os.Open(path + "-wal")
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	defer wal.Close()
-	if err := syscall.Fdatasync(int(wal.Fd())); err != nil {
-		return fmt.Errorf("flush %s: %w", wal.Name(), err)
-	}
-	return nil
-}

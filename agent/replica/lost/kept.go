@@ -41,6 +41,9 @@ type Kept struct {
 	// Rewound means that the writes were lost because a master continued on an older state of its datastore during a
 	// term, and not because of a promotion.
 	Rewound bool `json:"rewound,omitempty"`
+	// UnderWay means that the database is a replica, and that the master had acknowledged none of the lasting writes after
+	// Common when it sent the last rows.
+	UnderWay bool `json:"-"`
 }
 
 // HasLostWrites reports whether the database has writes that the present master never saw.
@@ -181,6 +184,8 @@ func describeOld(ctx context.Context, store Store, path string, present database
 		return old
 	}
 	old.Err = correctForRewind(ctx, store, &old, database{path, pos}, present)
+	answered := pos.Notes.ProgressAt(pos.Head).Answered
+	old.UnderWay = answered != 0 && answered <= old.Common
 	return old
 }
 

@@ -19,7 +19,28 @@ type Notes struct {
 	Bumped    uint64 // term in which the revisions last jumped
 	Boot      string // ID of the boot for which the revisions last jumped; "" = for a promotion
 	Floor     int64  // in a backup: clients may have seen revisions up to here, so the next jump begins here
+	Progress  Progress
 }
+
+// Progress tells which of a replica's newest rows matter after a power cut. It holds only while the replica ends at
+// Head: a promotion or the previous release adds rows without renewing it.
+type Progress struct {
+	Head     int64
+	Lasting  int64 // no write above it is more than a Lease or an Event
+	Answered int64 // when the master sent the newest rows, it had acknowledged no lasting write above it; 0 = not known
+}
+
+// ProgressAt returns the progress of a database that ends at head. If the notes are of another revision, any row may be
+// a lasting write.
+func (n *Notes) ProgressAt(head int64) Progress {
+	if n.Progress.Head != head {
+		return Progress{Head: head, Lasting: head}
+	}
+	return n.Progress
+}
+
+// progressFormat is the text in which a [Progress] is stored.
+const progressFormat = "%d:%d:%d"
 
 // MaxForks limits the number of jumps that are remembered.
 const MaxForks = 16
@@ -43,6 +64,8 @@ func (n *Notes) Set(key, text string) (err error) {
 		n.Floor, err = strconv.ParseInt(text, 10, 64)
 	case "forks":
 		n.Forks, err = parseForks(text)
+	case "progress":
+		_, err = fmt.Sscanf(text, progressFormat, &n.Progress.Head, &n.Progress.Lasting, &n.Progress.Answered)
 	}
 	return err
 }
@@ -56,13 +79,14 @@ func (n *Notes) Pairs() [][2]string {
 	return [][2]string{
 		{"cluster", n.Cluster}, {"term", strconv.FormatUint(n.Term, 10)}, {"complete", complete}, {"forks", formatForks(n.Forks)},
 		{"installed", strconv.FormatUint(n.Installed, 10)}, {"bumped", strconv.FormatUint(n.Bumped, 10)}, {"boot", n.Boot}, {"floor", strconv.FormatInt(n.Floor, 10)},
+		{"progress", fmt.Sprintf(progressFormat, n.Progress.Head, n.Progress.Lasting, n.Progress.Answered)},
 	}
 }
 
 // Equal reports whether n and other have the same notes.
 func (n *Notes) Equal(other *Notes) bool {
 	return n.Cluster == other.Cluster && n.Term == other.Term && n.Complete == other.Complete && n.Installed == other.Installed &&
-		n.Bumped == other.Bumped && n.Boot == other.Boot && n.Floor == other.Floor && slices.Equal(n.Forks, other.Forks)
+		n.Bumped == other.Bumped && n.Boot == other.Boot && n.Floor == other.Floor && n.Progress == other.Progress && slices.Equal(n.Forks, other.Forks)
 }
 
 // formatForks returns the text in which the jumps of a database's revisions are stored: term:from:gap for each of the
