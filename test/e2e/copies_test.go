@@ -5,6 +5,7 @@ package e2e
 import (
 	"path"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,9 +70,12 @@ func TestCopies(t *testing.T) {
 	}
 
 	t.Log("the next master copies at once, and its first verification finds damage")
-	n2.must(t, "exec 9>/run/relevo/steps/app-ns.wiki.lock; flock 9; cd "+dir+`/copies/*/data/media-wiki-0/pictures
+	changeCopy := func(then string) {
+		n2.must(t, "exec 9>/run/relevo/steps/app-ns.wiki.lock; flock 9; cd "+dir+`/copies/*/data/media-wiki-0/pictures
 perl -e 'for (@ARGV) { open F, "+<", $_; print F "damage"; close F }' *
-cp -a --attributes-only `+dir+"/data.new/media-wiki-0/pictures/. .")
+cp -a --attributes-only `+dir+"/data.new/media-wiki-0/pictures/. .; "+then)
+	}
+	changeCopy("true")
 	l.makeMaster(t, n2)
 	switched := time.Now()
 	n2.waitProtected(t, "a copy of the new master", func(a api.App) bool { return a.CopyDuration > 0 })
@@ -80,12 +84,11 @@ cp -a --attributes-only `+dir+"/data.new/media-wiki-0/pictures/. .")
 	waitEqual(n3, n2)
 	n1.says(t, "volume")
 
-	t.Log("bits flip on the first host: the copy stays, and the advice restores it although there are newer ones")
-	sound := n3.must(t, "cd "+wikiMedia+sumMedia)
-	ok(t, n3.FlipBits(wikiMedia+"/pictures"))
-	if n3.must(t, "cd "+wikiMedia+sumMedia) == sound {
-		t.Fatal("the data is not damaged")
-	}
+	// A card cannot be changed below its file system while that is mounted. But a copy whose duplicate is made from it
+	// looks the same as bits that have flipped on the first host: two agree, and the data differs.
+	t.Log("the data differs from both: the copy stays, and the advice restores it although there are newer ones")
+	changeCopy("cd ..; " + strings.TrimPrefix(sumMedia, "; ") + " >/run/sum; rm -r " + dir + "/data.new*")
+	kept := n2.must(t, "cat /run/sum")
 	l.makeMaster(t, n1)
 	n1.waitPrints(t, "relevo status | tr -s ' \n' ' ' || true", "which nobody has written")
 	advice := regexp.MustCompile(`volume restore wiki --copy n2/\d+`).FindString(n1.must(t, "relevo status -o json || true"))
@@ -93,8 +96,8 @@ cp -a --attributes-only `+dir+"/data.new/media-wiki-0/pictures/. .")
 	n2.waitPrints(t, "cat "+dir+"/data.new/media-wiki-0/later", "later")
 	t.Log(n4.types(t, advice+" --dry-run", 0))
 	n4.repeat(t, advice+" -y", afterOutage)
-	if got := n2.must(t, "cd "+wikiMedia+sumMedia); got != sound {
-		t.Errorf("after `%s` the files have the sum %s, and had %s", advice, got, sound)
+	if got := n2.must(t, "cd "+wikiMedia+sumMedia); got != kept {
+		t.Errorf("after `%s` the files have the sum %s, and had %s", advice, got, kept)
 	}
 	n4.repeat(t, "volume move wiki -y --to n3", afterOutage)
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -19,7 +18,6 @@ const (
 	ioctlFreeze   = 0xc0045877 // FIFREEZE
 	ioctlThaw     = 0xc0045878 // FITHAW
 	ioctlShutdown = 0x8004587d // EXT4_IOC_SHUTDOWN
-	ioctlBlock    = 1          // FIBMAP
 	noLogFlush    = 2          // EXT4_GOING_FLAGS_NOLOGFLUSH
 
 	pageSize = 4096 // of SQLite and of bbolt
@@ -132,59 +130,4 @@ func zeroPages(root *os.Root, name, text string) (zeroed int, err error) {
 		return 0, fmt.Errorf("no page contains %q", text)
 	}
 	return zeroed, f.Sync()
-}
-
-// FlipBits inverts the first bit of each file in a directory of a slow host. It writes below the file system, as a card
-// that decays does, so that no time changes.
-func (h *Host) FlipBits(dir string) error {
-	card, number, err := h.openCard()
-	if err != nil {
-		return err
-	}
-	defer card.Close()
-	name, err := filepath.EvalSymlinks("/sys/dev/block/" + number)
-	if err != nil {
-		return err
-	}
-	device, err := os.OpenFile("/dev/"+filepath.Base(name), os.O_RDWR|os.O_SYNC, 0)
-	if err != nil {
-		return err
-	}
-	defer device.Close()
-	root, err := os.OpenRoot(fmt.Sprintf("/proc/self/fd/%d%s", card.Fd(), dir))
-	if err != nil {
-		return err
-	}
-	defer root.Close()
-	entries, err := fs.ReadDir(root.FS(), ".")
-	for _, entry := range entries {
-		if err := flipBit(root, entry.Name(), device); err != nil {
-			return fmt.Errorf("flip a bit of %s/%s on %s: %w", dir, entry.Name(), h.Name, err)
-		}
-	}
-	return err
-}
-
-// flipBit changes a file's first block on a device, which must be the one that has the file.
-func flipBit(root *os.Root, name string, device *os.File) error {
-	f, err := root.Open(name)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	var file, disk unix.Stat_t
-	content := make([]byte, pageSize)
-	_, err = f.ReadAt(content, 0)
-	if err := errors.Join(err, f.Sync(), unix.Fstat(int(f.Fd()), &file), unix.Fstat(int(device.Fd()), &disk)); err != nil {
-		return err
-	}
-	block, err := unix.IoctlGetUint32(int(f.Fd()), ioctlBlock) // It passes 0, and so asks for the first.
-	if err != nil || block == 0 || file.Dev != disk.Rdev || file.Blksize != pageSize {
-		return errors.Join(errors.New("it has no page on that card"), err)
-	}
-	content[0] ^= 1
-	if _, err := device.WriteAt(content, int64(block)*pageSize); err != nil {
-		return err
-	}
-	return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 }
