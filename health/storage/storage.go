@@ -26,6 +26,15 @@ type Mount struct {
 	Source       string // /dev/root
 	mountOptions string // of this mount alone
 	superOptions string // of the file system itself
+	propagation  string // shared:1 master:2
+}
+
+// ReadOnly reports whether this mount refuses writes.
+func (m Mount) ReadOnly() bool { return hasReadOnlyOption(m.mountOptions) }
+
+// Propagates reports whether this mount gets those that are made below it in another namespace.
+func (m Mount) Propagates() bool {
+	return strings.Contains(m.propagation, "master:") || strings.Contains(m.propagation, "shared:")
 }
 
 // ReadOnlyHere reports whether this mount refuses writes although its file system takes them. A service
@@ -77,26 +86,45 @@ const maxMountDepth = 64
 // Find returns the file system on which the path target lies, or the zero Mount. It goes from mount to mount as
 // the kernel does, since a mount that came later may hide one below it.
 func (t Table) Find(target string) Mount {
-	root := slices.IndexFunc(t, func(m *mountinfo.Info) bool { return m.Mountpoint == "/" })
-	if root < 0 {
+	way := t.wayTo(target)
+	if len(way) == 0 {
 		return Mount{}
 	}
-	current := t[root]
-	for range maxMountDepth {
-		next := t.nextMount(current, target)
-		if next == nil {
-			break
+	return mountOf(way[len(way)-1])
+}
+
+// Stack returns the mounts that lie on each other at a point, the lowest first.
+func (t Table) Stack(point string) (stack []Mount) {
+	for _, m := range t.wayTo(point) {
+		if m.Mountpoint == point {
+			stack = append(stack, mountOf(m))
 		}
-		current = next
 	}
+	return stack
+}
+
+// wayTo returns the mounts that the path target enters, beginning with the root.
+func (t Table) wayTo(target string) (way []*mountinfo.Info) {
+	root := slices.IndexFunc(t, func(m *mountinfo.Info) bool { return m.Mountpoint == "/" })
+	if root < 0 {
+		return nil
+	}
+	for m := t[root]; m != nil && len(way) <= maxMountDepth; m = t.nextMount(m, target) {
+		way = append(way, m)
+	}
+	return way
+}
+
+func mountOf(m *mountinfo.Info) Mount {
 	return Mount{
-		Point:        current.Mountpoint,
-		Root:         current.Root,
-		Kind:         current.FSType,
-		Where:        DeviceOf(current) + " " + current.Source,
-		Source:       current.Source,
-		mountOptions: current.Options,
-		superOptions: current.VFSOptions,
+		Point:        m.Mountpoint,
+		Root:         m.Root,
+		Kind:         m.FSType,
+		Where:        DeviceOf(m) + " " + m.Source,
+		Source:       m.Source,
+		mountOptions: m.Options,
+		superOptions: m.VFSOptions,
+		propagation:  m.Optional,
 	}
 }
 
@@ -179,13 +207,14 @@ func (t Table) Memory(p string, dirExists func(dir string) bool) string {
 type Bind struct {
 	Root, Point string
 	Device      string // 179:2
+	Kind        string // ext4
 }
 
 // Binds returns the mounts that a process sees; none if it has ended.
 func Binds(pid int) (binds []Bind) {
 	table, _ := ReadTable("/proc/" + strconv.Itoa(pid) + "/mountinfo")
 	for _, m := range table {
-		binds = append(binds, Bind{Root: m.Root, Point: m.Mountpoint, Device: DeviceOf(m)})
+		binds = append(binds, Bind{Root: m.Root, Point: m.Mountpoint, Device: DeviceOf(m), Kind: m.FSType})
 	}
 	return binds
 }

@@ -97,6 +97,19 @@ func (n *node) checkMirror(t *testing.T, text string) {
 	n.must(t, fmt.Sprintf("%s --checksum || [ $? = 24 ]; grep -qx '%s' /root/mirror/*/text", mirrorJob, text))
 }
 
+// startMirrorContainer gives a process local-path's directory with private mounts, as `docker run -v` does.
+func (n *node) startMirrorContainer(t *testing.T) {
+	n.must(t, "mkdir -p /root/source; systemd-run --unit=mirror-container unshare --mount --propagation private sh -c 'mount --rbind "+storagePath+" /root/source && exec sleep infinity'")
+	n.waitPrints(t, "cat /proc/$(systemctl show -P MainPID mirror-container)/comm", "sleep")
+}
+
+// checkContainerMirror is checkMirror in that container.
+func (n *node) checkContainerMirror(t *testing.T, text string) {
+	t.Helper()
+	const job = "nsenter --mount --target $(systemctl show -P MainPID mirror-container) rsync -a --delete --checksum /root/source/ /root/container-mirror/"
+	n.must(t, fmt.Sprintf("%s || [ $? = 24 ]; grep -qx '%s' /root/container-mirror/*/text", job, text))
+}
+
 // protectAndMoveWiki leaves the wiki on another host, with the text "moved".
 func (c *cluster) protectAndMoveWiki(t *testing.T, console, from, to *node) {
 	c.waitWiki(t, "")
@@ -104,12 +117,15 @@ func (c *cluster) protectAndMoveWiki(t *testing.T, console, from, to *node) {
 	console.waitPrints(t, "relevo status || true", "wiki/media-wiki-0, wiki/pages-wiki-0")
 	console.types(t, "volume", 0, "wiki pages-wiki-0 "+from.Name, "kB no -")
 	before := c.wikiContainer(t)
+	from.startMirrorContainer(t)
+	defer from.must(t, "systemctl stop mirror-container")
 	console.types(t, "volume protect Wiki -y --copy-on "+to.Name, 0, "old, on "+to.Name)
 	console.changesNothing(t, "volume protect Wiki --copy-on "+to.Name)
 	console.types(t, "volume", 0, "kB yes")
 	to.must(t, "grep first "+path.Dir(wikiData)+"/copies/*/data/media-wiki-0/text")
 	from.writeWiki(t, wikiData, "moved")
 	from.checkMirror(t, "moved")
+	from.checkContainerMirror(t, "moved")
 	c.waitWiki(t, "moved")
 	if now := c.wikiContainer(t); now != before || now == "" {
 		t.Errorf("the pod was restarted: %s, and before %s", now, before)
@@ -117,6 +133,7 @@ func (c *cluster) protectAndMoveWiki(t *testing.T, console, from, to *node) {
 	console.types(t, "volume move wiki -y", 0, "are on "+to.Name)
 	c.waitWiki(t, "moved")
 	from.checkMirror(t, "moved")
+	from.checkContainerMirror(t, "moved")
 	to.checkMirror(t, "moved")
 	if set := c.kubeDo(t, http.MethodGet, wikiSet+"/wiki", ""); !strings.Contains(set, `"generation":1,`) || strings.Contains(set, "relevo") {
 		t.Errorf("the StatefulSet was changed: %s", set)

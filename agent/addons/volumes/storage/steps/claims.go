@@ -198,6 +198,12 @@ func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
 		location.WhyUnprotectable = err.Error()
 		return location
 	}
+	if claim.Joining && t.host.Whereabouts != nil && dir != t.claimDir(claim.Name) {
+		if err := checkOnlookers(dir); err != nil {
+			location.WhyUnprotectable = err.Error()
+			return location
+		}
+	}
 	// Protecting a claim renames its directory into the workload's, which works only within one file system.
 	claimDisk := storage.Under(dir).Point
 	workloadDisk := storage.Under(t.dataDir()).Point

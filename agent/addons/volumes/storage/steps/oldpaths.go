@@ -22,7 +22,8 @@ import (
 
 // The owner's backup goes on reading a claim's old path, where it would save a link in place of the files. So the link
 // that enclose leaves becomes a stand-in: a mount of the data, of the newest copy, or of something that nobody can read.
-// This file decides which, from the record that the host has saved. standin.go has the mounts.
+// This file decides which, from the record that the host has saved. standin.go has the mounts, and onlookers.go repeats
+// them in containers.
 
 // OldPath is where a protected claim's directory was.
 type OldPath struct {
@@ -191,7 +192,7 @@ func (t *task) updateStandIns() (failures error) {
 		switch at := t.host.pathPrefix() + path; {
 		case s.Name != t.args.Name || lacksDisk(at):
 		case s.Origin && slices.Contains(where.Left, path) && isStandIn(at): // The backup here gets no more copies.
-			note(path, t.host.mountUnreadable(at))
+			note(path, errors.Join(t.host.mountUnreadable(at), t.host.spreadMount(at)))
 		default:
 			note(path, errors.Join(removeStandIn(at), t.host.setStandIn(path, nil)))
 		}
@@ -242,7 +243,12 @@ func (t *task) showClaim(claim OldPath, where Whereabouts, was standIn) error {
 	if err := placeStandIn(at, t.args.Name); err != nil {
 		return err
 	}
-	if hasData {
+	return errors.Join(t.mountClaim(at, claim, where, hasData), t.host.spreadMount(at))
+}
+
+// mountClaim mounts the best that this host has of a claim at its stand-in.
+func (t *task) mountClaim(at string, claim OldPath, where Whereabouts, hasData bool) error {
+	if data := t.claimDir(claim.Name); hasData {
 		writable := claim.Joining || !claim.Provisioned || t.host.isRemounted(claim.Path, data)
 		return t.host.mountDir(at, data, writable)
 	}

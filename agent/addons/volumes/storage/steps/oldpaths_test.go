@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"sync"
 	"syscall"
 	"testing"
 
@@ -135,33 +134,41 @@ func TestBackupOfTheOldPath(t *testing.T) {
 	h.saves("nothing")
 }
 
-// rsync --delete would empty its mirror in such a moment.
-func TestOldPathIsNeverBare(t *testing.T) {
-	h := newOldPathHost(t)
+// isBareBetweenMounts changes the mount on a kernel before 6.5, and looks at the path before each new one.
+func (h *oldPathHost) isBareBetweenMounts() (bare bool) {
 	h.protect()
-	var name unix.Utsname
-	var major, minor int
-	ok(t, unix.Uname(&name))
-	if _, err := fmt.Sscanf(string(name.Release[:]), "%d.%d", &major, &minor); err != nil || major*100+minor < 605 {
-		t.Skip("this kernel cannot mount beneath a mount")
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	var reader sync.WaitGroup
-	defer reader.Wait()
-	defer stop()
-	reader.Go(func() {
-		for ctx.Err() == nil {
-			if exists(filepath.Join(h.old, noteFile)) {
-				t.Error("a backup has seen the path without a mount")
-				return
-			}
+	defer func() { moveMount = unix.MoveMount }()
+	moveMount = func(from int, fromPath string, to int, toPath string, flags int) error {
+		if flags&moveBeneath != 0 {
+			return unix.EINVAL
 		}
-	})
-	for range 10 {
+		bare = bare || (toPath == h.old && exists(filepath.Join(h.old, noteFile)))
+		return unix.MoveMount(from, fromPath, to, toPath, flags)
+	}
+	for i := range 3 {
+		aside := fmt.Sprint("aside-", i)
+		ok(h.t, os.Rename(h.dataDir(), h.dir+"/former-"+aside))
+		ok(h.t, errors.Join(os.MkdirAll(h.dir+"/"+aside+"/pages", 0o700), os.WriteFile(h.dir+"/"+aside+"/pages/text", []byte(aside), 0o644)))
+		h.run(Activate, Args{Ticket: fmt.Sprint("t", i), Aside: aside})
+		h.saves(aside)
+	}
+	for range 4 {
 		h.where.IsPrimary = !h.where.IsPrimary
 		h.store()
 	}
-	h.saves("first")
+	h.saves("aside-2")
+	return bare
+}
+
+// rsync --delete would empty its mirror in such a moment.
+func TestOldPathIsNeverBare(t *testing.T) {
+	h := newOldPathHost(t)
+	if h.isBareBetweenMounts() {
+		t.Error("a backup could see the path without a mount")
+	}
+	if table, err := storage.ReadTable(storage.OwnTable); err != nil || len(table.Stack(h.old)) != 2 {
+		t.Errorf("mounts have piled up: %+v, %v", table.Stack(h.old), err)
+	}
 }
 
 func TestDfPassesOverAnUnreadablePath(t *testing.T) {
@@ -276,6 +283,7 @@ func TestBackupPodDoesNotUseTheData(t *testing.T) {
 		{Device: "8:1", Root: "/srv", Point: "/backup"},
 		{Device: "8:1", Root: "/var/lib/relevo-apps/ns.wiki/data/pages", Point: "/backup/storage/pvc-1"},
 		{Device: "8:1", Root: "/var/lib/relevo-apps/ns.wiki/data/pages", Point: "/srv/storage/pvc-1"},
+		{Device: "0:60", Root: "/", Point: "/backup/storage/pvc-1", Kind: unreadableKind},
 	}
 	identities := []string{"8:1/srv/storage/pvc-1"}
 	if !showsStandIn(mounts[2], mounts, identities) || showsStandIn(mounts[3], mounts, identities) {

@@ -58,7 +58,7 @@ func placeStandIn(path, name string) error {
 	}
 	spare := sparePath(path)
 	note := "relevo mounts a volume of " + api.AppSubject(name) + " here. If you can read this, that mount is missing: " +
-		"type `sudo systemctl start relevo-volumes`. A container needs `mountPropagation: HostToContainer`.\n"
+		"type `sudo systemctl start relevo-volumes`. A container needs a recursive bind mount.\n"
 	if err := errors.Join(removeBare(spare), os.Mkdir(spare, 0o755), os.WriteFile(filepath.Join(spare, noteFile), []byte(note), 0o644)); err != nil {
 		return err
 	}
@@ -113,69 +113,134 @@ func (h Host) mountDir(path, dir string, writable bool) error {
 			return nil
 		}
 	}
-	return h.replaceMount(path, func(at string) error {
+	next, err := h.newMount(func(at string) error {
 		if err := unix.Mount(dir, at, "", unix.MS_BIND, ""); err != nil || writable {
 			return err
 		}
 		return unix.Mount("", at, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, "")
 	})
+	if err != nil {
+		return fmt.Errorf("mount %s: %w", dir, err)
+	}
+	defer next.Close()
+	floor, _ := h.newFloor() // A kernel without FUSE can still show the data.
+	defer floor.Close()
+	return h.replaceMount(path, next, floor)
 }
 
-// mountUnreadable makes each access to a stand-in fail. No mode would stop root, but the kernel refuses it a FUSE mount of
-// another user, and needs no server for that. Programs that list mounts, such as df, pass over it as over a desktop's.
+// mountUnreadable makes each access to a stand-in fail.
 func (h Host) mountUnreadable(path string) error {
 	if mount, mounted := mountAt(path); mounted && mount.Kind == unreadableKind {
 		return nil
 	}
+	floor, err := h.newFloor()
+	if err != nil { // Old files must not pass for the newest.
+		return errors.Join(err, unmount(path))
+	}
+	defer floor.Close()
+	return h.replaceMount(path, nil, floor)
+}
+
+// newFloor returns a detached mount that nobody can read. No mode would stop root, but the kernel refuses it a FUSE mount of
+// another user, and needs no server for that. Programs that list mounts, such as df, pass over it as over a desktop's.
+func (h Host) newFloor() (*os.File, error) {
 	const device = "/dev/fuse"
 	_ = unix.Mknod(device, unix.S_IFCHR|0o600, int(unix.Mkdev(10, 229))) // Only a container lacks it.
 	fuse, err := unix.Open(device, unix.O_RDWR|unix.O_CLOEXEC, 0)
-	if err != nil { // Old files must not pass for the newest.
-		return errors.Join(fmt.Errorf("open %s: %w", device, err), unmount(path))
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", device, err)
 	}
 	defer unix.Close(fuse)
 	// No account has this ID. The mount's own user would get an error from df too, and monitors often run as nobody.
 	options := fmt.Sprintf("fd=%d,rootmode=40000,user_id=65535,group_id=65535", fuse)
-	return h.replaceMount(path, func(at string) error {
+	return h.newMount(func(at string) error {
 		return unix.Mount("data-is-on-another-host", at, unreadableKind, unix.MS_RDONLY|unix.MS_NOSUID|unix.MS_NODEV, options)
 	})
 }
 
-// replaceMount has a mount made elsewhere, and then puts it in the place of that at a path. A flag that is set later would
-// not reach the other mount namespaces, and a failure leaves the path as it was.
-func (h Host) replaceMount(path string, mount func(at string) error) error {
+// newMount has a mount made elsewhere, and returns it detached. A flag that is set at its final place would not reach the
+// other mount namespaces.
+func (h Host) newMount(mount func(at string) error) (detached *os.File, err error) {
 	staging := filepath.Join(h.Run, "old-paths.mount")
-	if err := errors.Join(unmount(staging), os.MkdirAll(staging, 0o700), h.noteIdentity(path)); err != nil {
-		return err
+	if err := errors.Join(unmount(staging), os.MkdirAll(staging, 0o700)); err != nil {
+		return nil, err
 	}
-	err := mount(staging)
-	if err == nil {
-		err = swapMount(staging, path)
+	if err = mount(staging); err == nil {
+		detached, err = cloneMount(staging, 0)
 	}
-	if err != nil {
-		err = fmt.Errorf("mount on %s: %w", path, err)
-	}
-	return errors.Join(err, unmount(staging))
+	return detached, errors.Join(err, unmount(staging))
 }
 
-// swapMount binds a mount in the place of that at a path. From Linux 6.5 it can go beneath the old one first. Before that
-// the path is bare for some milliseconds, in which a backup would take the volume for empty.
-func swapMount(source, path string) error {
-	if _, mounted := mountAt(path); mounted && mountBeneath(source, path) == nil {
-		return unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
+// cloneMount returns a detached bind mount of a path. flags is 0 or AT_RECURSIVE.
+func cloneMount(path string, flags uint) (*os.File, error) {
+	tree, err := unix.OpenTree(unix.AT_FDCWD, path, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|flags)
+	if err != nil {
+		return nil, &fs.PathError{Op: "open_tree", Path: path, Err: err}
 	}
-	return errors.Join(unmount(path), unix.Mount(source, path, "", unix.MS_BIND, ""))
+	return os.NewFile(uintptr(tree), path), nil
 }
 
-func mountBeneath(source, path string) error {
-	const beneath = 0x200 // MOVE_MOUNT_BENEATH
-	tree, err := unix.OpenTree(unix.AT_FDCWD, source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
-	if err != nil {
+// replaceMount is [swapMount] for this host's own namespace.
+func (h Host) replaceMount(path string, next, floor *os.File) error {
+	table, err := storage.ReadTable(storage.OwnTable)
+	if err := errors.Join(err, h.noteIdentity(path), os.RemoveAll(h.spreadPath(path))); err != nil {
 		return err
 	}
-	defer unix.Close(tree)
-	return unix.MoveMount(tree, "", unix.AT_FDCWD, path, unix.MOVE_MOUNT_F_EMPTY_PATH|beneath)
+	if err := swapMount(path, table.Stack(storage.Resolve("/", path)), next, floor); err != nil {
+		return fmt.Errorf("mount on %s: %w", path, err)
+	}
+	return nil
 }
+
+// countAboveFloor returns how many mounts of a stack lie above its highest floor; all if it has none.
+func countAboveFloor(stack []storage.Mount) (above int, hasFloor bool) {
+	for i, mount := range slices.Backward(stack) {
+		if mount.Kind == unreadableKind {
+			return len(stack) - 1 - i, true
+		}
+	}
+	return len(stack), false
+}
+
+// swapMount makes next the mount at a path, which has a stack; with nil it leaves the path unreadable. Below the data
+// always lies a floor that nobody can read, so a backup that comes between two mounts fails, and does not take the volume
+// for empty. From Linux 6.5 a mount can go beneath another, and there is no such moment. floor is nil without FUSE.
+func swapMount(path string, stack []storage.Mount, next, floor *os.File) error {
+	attach := func(mount *os.File, flags int) error {
+		return moveMount(int(mount.Fd()), "", unix.AT_FDCWD, path, unix.MOVE_MOUNT_F_EMPTY_PATH|flags)
+	}
+	detach := func() error { return unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) }
+	if offFloor && next != nil {
+		floor = nil
+	}
+	above, hasFloor := countAboveFloor(stack)
+	if !hasFloor && floor != nil && above == 1 {
+		hasFloor = attach(floor, moveBeneath) == nil
+	}
+	if hasFloor && above == 1 && next != nil && attach(next, moveBeneath) == nil {
+		return detach()
+	}
+	// Nothing may stay below the new mount: it would keep its directory from being deleted, or go along with that.
+	for range above {
+		if err := detach(); err != nil {
+			return err
+		}
+	}
+	if !hasFloor && floor != nil {
+		if err := attach(floor, 0); err != nil {
+			return err
+		}
+	}
+	if next == nil {
+		return nil
+	}
+	return attach(next, 0)
+}
+
+const moveBeneath = 0x200 // MOVE_MOUNT_BENEATH
+
+// moveMount is a variable so that a test can play an older kernel.
+var moveMount = unix.MoveMount
 
 // remountedPath returns the file that names the directory which a running pod may still mount through an old path. No such
 // pod outlasts a boot, a move or a restore.
@@ -227,6 +292,9 @@ func showsStandIn(mount storage.Bind, all []storage.Bind, identities []string) b
 	found := false
 	stacked := 0
 	for _, other := range all {
+		if other.Kind == unreadableKind {
+			continue
+		}
 		if other.Point == mount.Point {
 			stacked++
 		} else if isBelow(mount.Point, other.Point) {

@@ -1,0 +1,5 @@
+//go:build !mutants
+
+package steps
+
+const offSpreading, offFloor = false, false
