@@ -29,6 +29,7 @@ const (
 	CauseMoved       Cause = "moved"    // likewise, and its pod is not ready there
 	CausePod         Cause = "pod"
 	CauseStray       Cause = "stray"        // see [WorkloadStatus.DataOn]
+	CauseAwaitsData  Cause = "awaits-data"  // of a hostPath on [Values.Node], which is declared off, removed or replaced
 	CauseIngress     Cause = "ingress"      // see [WorkloadStatus.Behind]
 	CauseEarlierData Cause = "earlier-data" // see [WorkloadStatus.LacksEarlierData]
 )

@@ -13,7 +13,8 @@ const PathWorkloads = "/v1/workloads"
 
 // VerbAcceptLoss keeps the present data of all applications and protected namespaces that have started from a copy, and
 // ends the warnings about the writes that they lack. It deletes nothing. With To it does that only for one [Loss.App], or
-// for the service of that name, which may instead have [WorkloadStatus.DataOn] or [WorkloadStatus.LacksEarlierData].
+// for the service of that name, which may instead have [WorkloadStatus.DataOn], [WorkloadStatus.LacksEarlierData] or
+// [CauseAwaitsData].
 const VerbAcceptLoss Verb = "accept-loss"
 
 // Workloads lists the Deployments, the StatefulSets and the objects whose pods an operator runs, which messages call services.
@@ -174,8 +175,10 @@ type Forecast struct {
 	Risks   []string  `json:"risks,omitempty"` // what cannot be checked in advance
 	// Unprotected means that `relevo workloads protect` would improve the outcome. Why is then that command.
 	Unprotected bool `json:"unprotected,omitempty"`
-	// StartsEmpty means that `relevo lost` or `kubectl drain` starts it on another host, without the data of its hostPath.
+	// StartsEmpty means that a new pod, as after `kubectl drain`, may start on another host without the data of its hostPath.
 	StartsEmpty bool `json:"starts_empty,omitempty"`
+	// AwaitsData means that `relevo lost` nevertheless makes no new pod. That takes [VerbAcceptLoss].
+	AwaitsData bool `json:"awaits_data,omitempty"`
 }
 
 // Survives reports whether the workload would run without a person.

@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"errors"
 	"regexp"
 	"slices"
@@ -159,37 +160,78 @@ func (o *homeOwner) waitForgotten(member string) {
 	}))
 }
 
-// TestAdviceHostPath has an owner who leaves Node-RED on its hostPath. Later a host gets a new card, and nobody has
-// typed `relevo lost` for it.
+// sharedPathPod is like Node-RED's, but relevo does not keep it with its hostPath. It takes a name and tolerations.
+const sharedPathPod = `{"metadata": {"name": %q, "annotations": {"relevo.dev/host-paths-shared": "true"}}, "spec": {"nodeName": "n1", "tolerations": [%s],
+	"volumes": [{"name": "data", "hostPath": {"path": "/srv/control", "type": "DirectoryOrCreate"}}],
+	"containers": [{"name": "web", "image": "` + hosts.Busybox + `", "command": ["sh", "-c", "touch /data/started; exec sleep 9999"],
+	"volumeMounts": [{"name": "data", "mountPath": "/data"}]}]}}`
+
+// TestAdviceHostPath has an owner who leaves Node-RED on its hostPath. Its host is declared off and returns, and later
+// gets a new card. Node-RED starts empty only when the owner says so.
 func TestAdviceHostPath(t *testing.T) {
 	t.Parallel()
 	l := newAdviceLab(t, debFile(t, version), hosts.Options{})
+	const noderedPods = "kubectl -n flows get pod -o jsonpath='{range .items[*]}{.metadata.name} {.metadata.deletionTimestamp}{end}'"
+	var pod string
+	waits := func(o *homeOwner, why string) {
+		o.t.Helper()
+		o.read("waits for the data of its hostPath, which is on " + why)
+		if now := o.console().must(o.t, noderedPods); now != pod || o.silent(o.t, []ownedService{ownNodeRED}) == nil {
+			o.t.Fatalf("nodered does not wait: it has the pods %q, and had %q", now, pod)
+		}
+	}
 	l.part("protection", func(o *homeOwner) {
 		o.protectAll()
 		o.waitForecasts()
+		pod = o.console().must(o.t, noderedPods)
+		o.create(o.t, "v1", "Pod", fmt.Sprintf(sharedPathPod, "evicted", ""))
+		o.create(o.t, "v1", "Pod", fmt.Sprintf(sharedPathPod, "restarted", `{"operator": "Exists"}`))
 	})
 	l.incident("power cut", func(o *homeOwner) {
 		o.powerOff(o.members["n1"])
 		o.waitMessage(api.AlertBegan)
-		if plan := o.choose("relevo lost n1"); !strings.Contains(plan, "nodered starts empty") {
-			o.t.Error("the plan does not warn that nodered starts empty")
+		if plan := o.choose("relevo lost n1"); !strings.Contains(plan, "nodered waits") {
+			o.t.Error("the plan does not say that nodered waits")
 		}
 		o.follow(ownedExcept(ownZigbee, ownNodeRED)...)
-		o.read("runs without its data, which is on n1")
+		o.console().waitPrints(o.t, "kubectl get pod evicted 2>&1 || true", "not found") // the control
+		waits(o, "n1")
 		ok(o.t, o.members["n1"].PowerOn(stepContext(o.t)))
-		o.waitListed("the way back to its data", func(w api.WorkloadStatus) bool { return strings.Contains(w.Do, " patch ") && o.obey(w.Do) }, ownNodeRED)
-		ok(o.t, hosts.Until(within(o.t, 2*time.Minute), "nodered to have its data", func(ctx context.Context) error { return o.fetch(ctx, ownNodeRED) }))
+		o.waitData(o.t, ownedServices...) // While n1 boots, the advice is still to do without it.
 		o.recoverAll()
 	})
 	l.incident("new card", func(o *homeOwner) {
 		o.waitHealed()
-		o.writeAndCopy(o.t, "second", ownHass)
-		o.waitListed("automatic failovers", wouldMove, ownedSurvivors...)
-		dead, _ := o.process(o.t, ownHass)
-		o.powerOff(dead)
+		o.waitListed("automatic failovers", wouldMove, ownVault, ownBroker, ownWiki, ownDatabase)
+		o.powerOff(o.members["n1"])
 		o.waitMessage(api.AlertBegan)
-		o.replace(dead.Name)
+		o.spare.must(o.t, plugZigbeeStick)
+		printed := o.choose("--replace n1")
+		waits(o, "the former n1")
+		o.enterFrom(o.spare, printed, "relevo join")
+		o.nodes = append(o.nodes, o.spare)
+		o.members["n1"] = o.spare
+		o.enterFrom(o.console(), printed, "relevo deploy")
+		o.follow(ownedExcept(ownNodeRED)...)
+		o.spare.waitPrints(o.t, "ls /srv/control || true", "started") // the control
+		o.console().waitPrints(o.t, "kubectl -n flows get pod", "InvalidImageName")
+		waits(o, "the former n1")
+	})
+	l.part("acceptance", func(o *homeOwner) {
+		o.choose("accept-loss nodered")
+		o.texts[ownNodeRED] = ""
 		o.recoverAll()
+	})
+	l.part("removal", func(o *homeOwner) {
+		o.waitReady(2*time.Minute, "", 0)
+		o.write(o.t, "third", ownNodeRED)
+		o.powerOff(o.members["n1"])
+		o.choose("relevo remove n1")
+		waits(o, "the former n1")
+		o.choose("accept-loss nodered")
+		o.texts[ownNodeRED] = ""
+		o.waitData(o.t, ownNodeRED)
+		o.waitListed("nodered to run", isRunning, ownNodeRED)
 	})
 }
 

@@ -14,7 +14,7 @@ import (
 )
 
 // noderedTolerates prints "for ever" if no toleration of the pod on a hostPath has a time limit.
-const noderedTolerates = `kubectl -n flows get pod -o jsonpath='{.items[*].spec.tolerations}' | grep unreachable | grep -v Seconds && echo for ever`
+const noderedTolerates = `kubectl -n flows get pod -o jsonpath='{.items[*].spec.tolerations}' | grep unreachable | grep out-of-service | grep -v Seconds && echo for ever`
 
 // controlPod has no data, so Kubernetes evicts it when it would evict the pod on a hostPath.
 const controlPod = `{"metadata": {"name": "control"}, "spec": {"nodeName": "n1", "terminationGracePeriodSeconds": 1,

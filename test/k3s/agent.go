@@ -125,6 +125,11 @@ func (n *node) update(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+	case is.Metadata.Annotations[note] == "": // k3s forgets the password when the Node is deleted, and takes any for a new one.
+		patch := map[string]any{"metadata": map[string]any{"annotations": map[string]string{note: n.hash}}}
+		if _, err := n.ask(ctx, http.MethodPatch, "/api/v1/nodes/"+n.o.nodeName, patch, nil); err != nil {
+			return err
+		}
 	case is.Metadata.Annotations[note] != n.hash:
 		return errPassword
 	}

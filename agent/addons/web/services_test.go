@@ -204,6 +204,7 @@ func TestPageOfServicesInTrouble(t *testing.T) {
 	named["grafana"].Forecast = api.Forecast{Outcome: api.OutcomeDataLost, StartsEmpty: true}
 	named["zigbee2mqtt"].State = api.WorkloadImpaired
 	named["zigbee2mqtt"].DataOn = "pi3"
+	named["home-assistant"].Forecast = api.Forecast{Outcome: api.OutcomeDataLost, StartsEmpty: true, AwaitsData: true}
 	named["homepage"].State = api.WorkloadUnreachable
 	named["homepage"].Behind = "traefik"
 	named["coredns"].State = api.WorkloadUnready
@@ -235,6 +236,7 @@ func TestPageOfServicesInTrouble(t *testing.T) {
 
 	s.Press("The host is off: pi3")
 	s.See("It starts on another host without its data.")
+	s.See("It waits for its data, until you accept that loss.")
 	s.Press("Cancel")
 
 	// Only somebody who has pulled its plug declares the host off.

@@ -63,7 +63,8 @@ var (
 			Long: "Declare a host powered off (manual fencing). Kubernetes reschedules its pods and frees its\n" +
 				"volumes at once, and its applications start elsewhere from their newest copy. Unplug it\n" +
 				"first: a host that is only partitioned keeps running its containers, so there would be two\n" +
-				"writers. It remains a member, and may return.\n\n" +
+				"writers. It remains a member, and may return. A pod with a writable hostPath waits for it,\n" +
+				"until `relevo workloads accept-loss NAME`.\n\n" +
 				"A host whose disk has failed may stay on. Its agent then ends the pods of its applications\n" +
 				"and protected volumes, and only these move."},
 		{Verb: api.VerbRemove, Use: "remove NODE", Short: "Remove a lost host from the cluster",

@@ -62,6 +62,9 @@ func (p *lossPlan) addWorkload(w api.WorkloadStatus, node string) {
 	}
 	p.hasServices = true
 	switch outcome := w.Forecast.Outcome; {
+	case w.Forecast.AwaitsData:
+		p.lines = append(p.lines, "Warning: "+w.Title+" waits: the data of its hostPath is only on "+node+
+			"; afterwards `sudo relevo workloads accept-loss "+w.Title+"` starts it empty")
 	case w.Forecast.StartsEmpty:
 		p.startsEmpty = true
 		p.lines = append(p.lines, "Warning: "+w.Title+" starts empty on another host: the data of its hostPath is only on "+node)
@@ -81,17 +84,23 @@ func (p *lossPlan) show(d setup.Dialogue) {
 	}
 }
 
-// confirmLost shows the plan of `relevo lost`. On a terminal it asks before a service may start without its data.
-// Elsewhere it only warns: a script that declares a host off must not leave all its services down for that one.
+// confirmLost shows the plan of `relevo lost`.
 func (a *App) confirmLost(ctx context.Context, c *api.Client, node string, d setup.Dialogue) error {
 	plan := a.planLoss(ctx, c, node)
 	plan.show(d)
-	if !plan.startsEmpty || d.In == nil {
+	return plan.confirmEmptyStart(d)
+}
+
+// confirmEmptyStart needs the owner's consent if the master has not made a pod wait for its data: it may run release 9, or
+// may not have been allowed to change the pod.
+func (p *lossPlan) confirmEmptyStart(d setup.Dialogue) error {
+	if !p.startsEmpty || d.Yes {
 		return nil
 	}
-	yes, err := d.Insisted("Continue nevertheless")
-	if err != nil || yes {
-		return err
+	if d.In != nil {
+		if yes, err := d.Insisted("Continue nevertheless"); err != nil || yes {
+			return err
+		}
 	}
 	return errors.New("nothing was changed: scale to zero what must not start without its data, or add --yes")
 }
@@ -129,6 +138,9 @@ func (a *App) recoverServices(ctx context.Context, c *api.Client, node string, o
 			d.Say("Warning: its services wait, since %[1]s may still run them: pull its plug and type `sudo relevo lost %[1]s`", node)
 		}
 		return nil, nil
+	}
+	if err := plan.confirmEmptyStart(d); err != nil {
+		return nil, err
 	}
 	done, err := c.Do(ctx, api.Order{Verb: api.VerbLost, To: node, By: a.Env("SUDO_USER")})
 	if err != nil && !plan.hasServices { // The host may be no Kubernetes Node, or the cluster may need the new host to get a master.

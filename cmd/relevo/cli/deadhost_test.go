@@ -37,13 +37,20 @@ func TestDeadHostIsDeclaredOffOnlyOnRequest(t *testing.T) {
 		}}, nil
 	})
 	services := server.Answer(api.PathWorkloads, func(context.Context) (api.Workloads, error) {
-		return api.Workloads{Workloads: []api.WorkloadStatus{{Title: "flows", Hosts: []string{"n2"}, Forecast: api.Forecast{StartsEmpty: true}}}}, nil
+		return api.Workloads{Workloads: []api.WorkloadStatus{
+			{Title: "flows", Hosts: []string{"n2"}, Forecast: api.Forecast{StartsEmpty: true, AwaitsData: true}},
+			{Title: "loose", Hosts: []string{"n3"}, Forecast: api.Forecast{StartsEmpty: true}}, // as under a master of release 9
+		}}, nil
 	})
 	log := orderLog{&fake{status: okStatus()}, make(chan api.Verb, 4)}
 	env := map[string]string{"RELEVO_SOCKET": apitest.Serve(t, server.Config{Source: log, Questions: []server.Question{apps, services}})}
 	for _, c := range []struct{ args, verbs, says string }{
-		{"lost n2", "lost", "flows starts empty"},
-		{"lost n2 --dry-run", "", "flows starts empty"},
+		{"lost n2", "lost", "flows waits"},
+		{"lost n2 --dry-run", "", "flows waits"},
+		{"lost n3", "", "scale to zero"},
+		{"remove n3 --off", "", "scale to zero"},
+		{"token create --replace n3 --off", "", "scale to zero"},
+		{"lost n3 --dry-run", "", "loose starts empty"},
 		{"remove n2 --off", "lost remove", "later writes are only on n2"},
 		{"remove n2 --yes --force", "remove", "pull its plug and type `sudo relevo lost n2`"},
 		{"remove n1 --off --force", "", "n1 is on"},

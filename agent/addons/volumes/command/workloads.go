@@ -42,7 +42,7 @@ func newAcceptLossCommand(a *cli.App) *cobra.Command {
 		Short: "Keep the present data of all services that have started from a copy",
 		Long: "Keep the present data of all applications and protected namespaces that have started from a\n" +
 			"copy, and end the warnings about their missing writes. Nothing is deleted: each former host\nputs its newer data aside.\n\n" +
-			"With a name, do that for one service; or let it go on without the earlier data of a claim that\nwas deleted and created again, or without the hostPath that it has left on another host.",
+			"With a name, do that for one service; or let it go on without the earlier data of a claim that\nwas deleted and created again, or without the hostPath that it has on a lost or former host.",
 	}.Command(a)
 	cmd.Args = cobra.MaximumNArgs(1)
 	run := cmd.RunE

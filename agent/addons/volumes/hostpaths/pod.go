@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/podspec"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/kube"
@@ -13,8 +14,8 @@ import (
 
 const hostnameLabel = "kubernetes.io/hostname"
 
-// lossTaints are those by which Kubernetes evicts the pods of a Node that is away.
-var lossTaints = []string{kube.TaintUnreachable, "node.kubernetes.io/not-ready"}
+// lossTaints are those by which Kubernetes evicts the pods of a Node that is away, or declared off.
+var lossTaints = []string{kube.TaintUnreachable, "node.kubernetes.io/not-ready", "node.kubernetes.io/out-of-service"}
 
 // Pod has what decides whether a pod could leave its data behind.
 type Pod struct {
@@ -35,15 +36,29 @@ func decodePod(text json.RawMessage) (p Pod, err error) {
 	return p, err
 }
 
-// isLoose reports whether a pod writes data to a directory of its host, and its successor could start on another. volumes
-// has the PersistentVolumes by NAMESPACE/CLAIM.
+// PodPath returns the path of a pod in Kubernetes' API.
+func PodPath(namespace, name string) string {
+	return "/api/v1/namespaces/" + namespace + "/pods/" + name
+}
+
+func (p Pod) path() string { return PodPath(p.Metadata.Namespace, p.Metadata.Name) }
+
+func (p Pod) node() string { return p.template.Spec.NodeName }
+
+// isLoose reports whether a pod keeps data on its host, and its successor could start on another.
 func (p Pod) isLoose(volumes map[string]claims.Volume) bool {
+	return p.Spec.NodeSelector[hostnameLabel] == "" && p.keepsData(volumes)
+}
+
+// keepsData reports whether a pod writes data to a directory of its host, and no volume ties its successor to that data. A
+// host name does not, since a replacement has the same. volumes has the PersistentVolumes by NAMESPACE/CLAIM.
+func (p Pod) keepsData(volumes map[string]claims.Volume) bool {
 	// A Job that never ends would hold up the later ones of its CronJob. The other two have no successor elsewhere.
 	exempt := func(owner kube.Owner) bool { return slices.Contains([]string{"Job", "DaemonSet", "Node"}, owner.Kind) }
 	switch {
 	case p.template.Spec.NodeName == "", p.Metadata.DeletionTimestamp != "", slices.ContainsFunc(p.Metadata.OwnerReferences, exempt):
 		return false
-	case p.Spec.NodeSelector[hostnameLabel] != "", p.template.Metadata.Annotations[podspec.HostPathsShared] == "true":
+	case p.template.Metadata.Annotations[podspec.HostPathsShared] == "true":
 		return false
 	}
 	loose := len(podspec.Templates{p.template}.HostPaths()) > 0
@@ -82,4 +97,34 @@ func (p Pod) patientTolerations() (all []map[string]any) {
 		return nil
 	}
 	return all
+}
+
+// holding is what has to change about the hold of a pod.
+type holding int
+
+const (
+	leavePod holding = iota
+	holdPod
+	resumePod
+)
+
+// decide looks at the pod's Node, which may be the zero value. givenUp has the Nodes whose hosts are removed or replaced.
+func (p Pod) decide(node kube.Node, givenUp []string) holding {
+	switch held := p.template.IsHeld(); {
+	case !held && node.NotReady != "" && slices.Contains(givenUp, node.Name):
+		return holdPod
+	case held && node.NotReady == "" && node.Machine != "" && node.Machine == p.template.Metadata.Annotations[dataMachine]:
+		return resumePod
+	}
+	return leavePod
+}
+
+func anyHeld(pods []Pod) bool {
+	return slices.ContainsFunc(pods, func(p Pod) bool { return p.template.IsHeld() })
+}
+
+// nodeNamed returns the zero value if there is none.
+func nodeNamed(nodes []kube.Node, name string) kube.Node {
+	node, _ := storage.NodeNamed(nodes, name)
+	return node
 }

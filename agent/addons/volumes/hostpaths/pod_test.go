@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage/podspec"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/kube"
 )
@@ -48,7 +49,7 @@ func TestPatientTolerations(t *testing.T) {
 		return `{"effect":"NoExecute","key":"node.kubernetes.io/` + taint + `","operator":"Exists"` + more + `}`
 	}
 	const limit = `,"tolerationSeconds":300`
-	patient := toleration("unreachable", "") + "," + toleration("not-ready", "")
+	patient := toleration("unreachable", "") + "," + toleration("not-ready", "") + "," + toleration("out-of-service", "")
 	other := toleration("other", limit)
 	for has, want := range map[string]string{
 		other + "," + toleration("unreachable", limit) + "," + toleration("not-ready", limit): "[" + other + "," + patient + "]",
@@ -59,6 +60,31 @@ func TestPatientTolerations(t *testing.T) {
 		pod, err := decodePod([]byte(`{"spec": {"tolerations": [` + has + `]}}`))
 		if got, _ := json.Marshal(pod.patientTolerations()); err != nil || string(got) != want {
 			t.Errorf("%s become %s: %v", has, got, err)
+		}
+	}
+}
+
+func TestHoldFollowsTheHost(t *testing.T) {
+	const held = podspec.HeldImage + "web"
+	own, other := kube.Node{Name: "n1", Machine: "a"}, kube.Node{Name: "n1", Machine: "b"}
+	silent := kube.Node{Name: "n1", Machine: "a", NotReady: "silent"}
+	for name, c := range map[string]struct {
+		image   string
+		node    kube.Node
+		givenUp []string
+		want    holding
+	}{
+		"its host is only off":           {"web", silent, []string{"n2"}, leavePod},
+		"its host is replaced":           {"web", silent, []string{"n1"}, holdPod},
+		"it runs until the replacement":  {"web", own, []string{"n1"}, leavePod},
+		"it is held, and nothing is new": {held, silent, nil, leavePod},
+		"the new host runs":              {held, other, nil, leavePod},
+		"no kubelet has the new Node":    {held, kube.Node{Name: "n1"}, nil, leavePod},
+		"its own host is back":           {held, own, []string{"n1"}, resumePod},
+	} {
+		pod, err := decodePod(fmt.Appendf(nil, `{"metadata": {"annotations": {%q: "a"}}, "spec": {"containers": [{"image": %q}]}}`, dataMachine, c.image))
+		if got := pod.decide(c.node, c.givenUp); err != nil || got != c.want {
+			t.Errorf("%s: %v, %v", name, got, err)
 		}
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/addons/volumes/hostfence"
-	"relevo.dev/relevo/agent/addons/volumes/hostpaths"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
 	"relevo.dev/relevo/agent/api"
@@ -59,7 +58,7 @@ func (s *Service) Run(ctx context.Context) error {
 			wait.For(ctx, time.Second/2)
 		default:
 			var wg sync.WaitGroup
-			wg.Go(func() { hostpaths.Keep(controller.Context(), controller.Kube, &controller.Memo, s.cluster.WarnOnce) })
+			wg.Go(func() { s.keepHostPaths(controller) })
 			s.keepFences(controller.Context(), controller)
 			wg.Wait()
 		}
@@ -299,7 +298,7 @@ func (p fencePlan) describe(service judge.Service, lines []api.ServicePlan) []ap
 		line.Host = service.Hosts[0]
 		line.Price = []string{
 			fmt.Sprintf("whichever host runs it falls silent as a whole, with all its other services, when it cannot reach most voters for %.0f s; it routes nothing, and only relevo and the host's own SSH, DHCP and DNS servers still answer", p.ttl.Seconds()),
-			"once that host counts as lost, all its pods are deleted, so one with a hostPath may start empty elsewhere; the host reboots when it returns, and drops what it had not written to the network",
+			"once that host counts as lost, its pods are deleted, except those that wait for the data of a hostPath; the host reboots when it returns, and drops what it had not written to the network",
 		}
 		if others := service.Protection.AlsoStops; others != "" {
 			line.Price = append(line.Price, others)

@@ -9,9 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/hostpaths"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/workloads/judge"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/kube"
 )
 
@@ -34,8 +36,8 @@ func readHomes(ctx context.Context, client storage.Kubernetes) (map[string]judge
 	return homes, err
 }
 
-// updateHomes adds the homes of new services, and deletes those that no service needs. It changes none, so it cannot
-// undo an acceptance.
+// updateHomes adds the homes of new services, and deletes those that no service needs. It changes only a vacant one, so it
+// cannot undo an acceptance.
 func updateHomes(ctx context.Context, client storage.Kubernetes, stored map[string]judge.Home, services []judge.Service) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // The list is waiting, and the next one tries again.
 	defer cancel()
@@ -44,9 +46,9 @@ func updateHomes(ctx context.Context, client storage.Kubernetes, stored map[stri
 		changes[key] = nil
 	}
 	for _, service := range services {
-		switch _, known := stored[service.Key]; {
-		case service.Home.Host == "":
-		case known:
+		switch home, known := stored[service.Key]; {
+		case service.Home == judge.Home{}:
+		case known && (!home.Vacant || service.Home.Vacant):
 			delete(changes, service.Key)
 		default:
 			changes[service.Key] = &service.Home
@@ -98,10 +100,54 @@ func (s *Service) acceptNamed(ctx context.Context, controller *storage.Controlle
 		return controller.AcceptNewStart(ctx, accepted.earlier.Record, accepted.earlier.Claims)
 	}
 	stray := accepted.stray
+	if len(stray.Waiting) > 0 {
+		return startWithoutData(ctx, controller.Kube, stray)
+	}
 	if err := writeHomes(ctx, controller.Kube, map[string]*judge.Home{stray.Key: new(seen.HomeOn(stray.Hosts[0]))}); err != nil {
 		return "", fmt.Errorf("accept the loss of %s: %w", stray.Title, err)
 	}
 	return stray.Title + " goes on with its data on " + stray.Hosts[0] + "; nothing on " + stray.DataOn + " was deleted", nil
+}
+
+// startWithoutData ends the wait of a service's pods for their hostPath. One that a replacement holds starts there, since
+// the owner may have put the data on it.
+func startWithoutData(ctx context.Context, client storage.Kubernetes, service *judge.Service) (string, error) {
+	err := writeHomes(ctx, client, map[string]*judge.Home{service.Key: {Vacant: true}})
+	for _, pod := range service.Waiting {
+		switch {
+		case err != nil:
+		case pod.OnReplacement:
+			err = hostpaths.Resume(ctx, client, service.Namespace, pod.Name)
+		default:
+			err = client.Delete(ctx, hostpaths.PodPath(service.Namespace, pod.Name))
+		}
+	}
+	if err != nil {
+		return "", fmt.Errorf("accept the loss of %s: %w", service.Title, err)
+	}
+	return service.Title + " starts without the data of its hostPath; nothing on " + service.Waiting[0].Host + " was deleted", nil
+}
+
+// keepHostPaths keeps pods with the data of their hostPaths, while the controller runs.
+func (s *Service) keepHostPaths(controller *storage.Controller) {
+	givenUp := func(ctx context.Context) (nodes []string, err error) {
+		trust := s.cluster.Quorum.State().Trust
+		tokens := slices.DeleteFunc(slices.Clone(trust.Tokens), func(t quorum.Token) bool { return !t.Replace || t.Revoked })
+		if len(tokens) == 0 && len(trust.Removed) == 0 {
+			return nil, nil
+		}
+		hosts, err := s.readHosts(kube.WithView(ctx), controller.Kube)
+		for _, host := range hosts {
+			replaces := func(t quorum.Token) bool { // A used token says nothing about a later outage of the new host.
+				return t.Node == host.Name && ((t.Used == 0 && s.cluster.Now().Before(t.Until)) || t.At.After(host.LastHeard))
+			}
+			if host.Removed || slices.ContainsFunc(tokens, replaces) {
+				nodes = append(nodes, host.Node.Name)
+			}
+		}
+		return nodes, err
+	}
+	hostpaths.Keep(controller.Context(), controller.Kube, &controller.Memo, hostpaths.Hosts{GivenUp: givenUp, Changed: s.cluster.Changed}, s.cluster.WarnOnce)
 }
 
 // acceptance is one loss. Exactly one of its fields is set.
@@ -135,8 +181,10 @@ func chooseAcceptance(records []storage.Overview, services []judge.Service, name
 		switch {
 		case service.Earlier.Record != "":
 			return acceptance{earlier: service.Earlier}, nil
-		case service.DataOn != "":
+		case service.DataOn != "", len(service.Waiting) > 0:
 			return acceptance{stray: &service}, nil
+		case service.Forecast.AwaitsData && service.Alarming():
+			return acceptance{}, fmt.Errorf("%s may still run on %[2]s: pull its plug, and type `sudo relevo lost %[2]s` first", service.Title, service.Incident)
 		case slices.ContainsFunc(records, func(view storage.Overview) bool {
 			return view.Record.Name == service.App && view.Record.LostWritesHost() != ""
 		}):

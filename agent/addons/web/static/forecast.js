@@ -68,7 +68,7 @@ export function protection({services}) {
 
 // fates shows what becomes of services once their host is declared off.
 export function fates(workloads) {
-  const fate = f => f.starts_empty ? h('p.note.critical', t('lost.empty')) : ['critical', 'off'].includes(toneOf(f)) ? forecast(f)
+  const fate = f => f.starts_empty ? h('p.note.critical', t(f.awaits_data ? 'lost.waits' : 'lost.empty')) : ['critical', 'off'].includes(toneOf(f)) ? forecast(f)
     : h('p.quiet', t('lost.starts'), ' ', lastCopy(f));
   return h('ul.lines', workloads.map(w => h('li', h('h3', h('bdi', w.title)), fate(w.forecast))));
 }

@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/deploy/plan"
 	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	"relevo.dev/relevo/agent/addons/volumes/hostpaths"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/controlplane/detect"
@@ -198,7 +199,7 @@ const kubeletTimeout = 30 * time.Second
 func (t *task) reclaimNode(ctx context.Context) error {
 	var first string
 	var since time.Time
-	return t.withAPI(ctx, func(c *kube.Client) error {
+	err := t.withAPI(ctx, func(c *kube.Client) error {
 		renewed, err := c.NodeRenewed(ctx, t.Name)
 		if err != nil {
 			return err
@@ -212,7 +213,20 @@ func (t *task) reclaimNode(ctx context.Context) error {
 		case time.Since(since) < kubeletTimeout:
 			return errors.New("making sure that no other host runs as this Node")
 		}
+		if _, err := hostpaths.HoldOn(ctx, c, t.Name); err != nil {
+			return err
+		}
 		return c.DeleteNode(ctx, t.Name)
+	})
+	if err != nil {
+		return err
+	}
+	// Kubernetes soon deletes the pods of a Node that is gone, and the successors of those that wait would start empty.
+	return t.withAPI(ctx, func(c *kube.Client) error {
+		if waiting, err := hostpaths.HoldOn(ctx, c, t.Name); err != nil || !waiting {
+			return err
+		}
+		return c.CreateNode(ctx, t.Name)
 	})
 }
 

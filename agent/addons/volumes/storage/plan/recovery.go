@@ -64,7 +64,7 @@ type Situation struct {
 	SecondNode string // with FaultKubelet, the Node that the host runs instead
 
 	// Only a single service has these.
-	Strays      bool // `relevo lost` would start its pod on another host, without the uncopied data
+	Strays      bool // a new pod could start on another host, without the uncopied data
 	Booting     bool // the host's agent has just started, and its kubelet may follow
 	JustFailed  bool // a new pod has not had time to start
 	Rescheduled bool // its newest pod is on a sound host

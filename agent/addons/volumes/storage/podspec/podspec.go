@@ -12,6 +12,14 @@ import (
 // HostPathsShared, as "true" on a pod template, says that its hostPath volumes have the same content on every host.
 const HostPathsShared = "relevo.dev/host-paths-shared"
 
+// HeldImage begins each image of a pod that must not start. No kubelet pulls a name with spaces.
+const HeldImage = "waits for its data: "
+
+// IsHeld reports whether a pod has [HeldImage].
+func (t Template) IsHeld() bool {
+	return len(t.Spec.Containers) > 0 && strings.HasPrefix(t.Spec.Containers[0].Image, HeldImage)
+}
+
 // Template has the fields of a pod template that matter for copies and moves.
 type Template struct {
 	// Idle marks the template of a CronJob, or of a workload that is scaled to zero.

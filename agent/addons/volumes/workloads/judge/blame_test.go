@@ -107,6 +107,20 @@ func TestBlame(t *testing.T) {
 		}, "running", "", false},
 		"it would start empty": {hostPath, func(s *scene) { s.lose(time.Minute) },
 			"down 1m: n2 does not answer; on another host it would start without its data", "repair its network", true},
+		"it waits for a host that is declared off": {hostPath, func(s *scene) {
+			s.lose(time.Minute)
+			s.Hosts[1].Node.Off = true
+			s.decode(&s.Pods[0].Spec.Tolerations, `[{"key": "node.kubernetes.io/out-of-service", "operator": "Exists"}]`)
+		}, "down 1m: it waits for the data of its hostPath, which is on n2", "switch n2 on; or `sudo relevo workloads accept-loss web` goes on without what n2 had in /srv/it's", true},
+		"it waits on a replacement": {hostPath, func(s *scene) {
+			s.replace("n2", time.Minute)
+			s.Pods[0].held = true
+		}, "down 1m: it waits for the data of its hostPath, which is on the former n2", "had in /srv/it's", true},
+		"its loss is accepted": {hostPath, func(s *scene) {
+			s.recordLoss(long)
+			s.Homes = map[string]Home{keyOf(Deployment, "home", "web"): {Vacant: true}}
+			s.Pods[0].Spec.NodeName = "n3"
+		}, "running", "", false},
 		"it has started empty": {hostPath, func(s *scene) {
 			s.recordLoss(long)
 			s.Pods[0].Spec.NodeName = "n3"

@@ -49,6 +49,7 @@ func (w workload) forecastOn(pod Pod, h Host) api.Forecast {
 	situation := w.situationOn(pod, h)
 	recovery := plan.DecideRecovery(situation)
 	f := api.Forecast{Outcome: recovery.Outcome, Why: recovery.Why, StartsEmpty: recovery.StartsEmpty}
+	f.AwaitsData = f.StartsEmpty && pod.Spec.ToleratesOutOfService()
 	if recovery.NeedsHost() {
 		return f
 	}

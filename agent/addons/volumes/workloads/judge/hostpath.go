@@ -1,6 +1,7 @@
 package judge
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -15,6 +16,14 @@ import (
 type Home struct {
 	Host    string `json:"host"`
 	Machine string `json:"machine,omitempty"` // tells it from a replacement of the same name
+	// Vacant comes alone. The owner has given the data up, and the next host on which the workload serves is its home.
+	Vacant bool `json:"vacant,omitempty"`
+}
+
+// WaitingPod does not start until its host is back, or the owner gives the data of its hostPath up.
+type WaitingPod struct {
+	Name, Host    string
+	OnReplacement bool // another host runs under that name
 }
 
 func (h Host) asHome() Home { return Home{Host: h.Name, Machine: h.Capacity.Status.NodeInfo.MachineID} }
@@ -45,6 +54,9 @@ func (w workload) dataHome() Home {
 		return Home{}
 	}
 	if home, stored := x.Homes[w.key()]; stored {
+		if i := slices.IndexFunc(w.pods, w.serves); home.Vacant && i >= 0 {
+			return w.hostOf(w.pods[i]).asHome()
+		}
 		return home
 	}
 	for _, loss := range slices.Backward(x.Losses) {
@@ -57,6 +69,49 @@ func (w workload) dataHome() Home {
 		return Home{}
 	}
 	return w.hostOf(slices.MinFunc(ran, byAge)).asHome()
+}
+
+// describeWaiting adds the pods that wait for the data of a host which is declared off, removed or replaced.
+func (w workload) describeWaiting(s *Service) {
+	if w.record != nil || len(w.loosePaths()) == 0 {
+		return
+	}
+	mayReturn := false
+	for _, pod := range w.pods {
+		h := w.hostOf(pod)
+		fault := w.cluster.fault(h)
+		stays := pod.Spec.ToleratesOutOfService() && fault != "" && (h.Node.Off || h.Removed)
+		if pod.Terminating || (!pod.held && !stays) {
+			continue
+		}
+		s.Waiting = append(s.Waiting, WaitingPod{Name: pod.Name, Host: cmp.Or(h.Name, pod.Spec.NodeName), OnReplacement: pod.held && h.Name != "" && fault == ""})
+		mayReturn = mayReturn || (!pod.held && !h.Removed)
+	}
+	if len(s.Waiting) == 0 {
+		return
+	}
+	host := s.Waiting[0].Host
+	where := "the former " + host
+	ways := []api.Way{w.acceptLoss(host)}
+	if mayReturn {
+		where = host
+		ways = slices.Insert(ways, 0, api.Way{Remedy: api.RemedySwitchOn, Text: "switch " + host + " on"})
+	}
+	subject := "a replica"
+	if s.Ready == 0 {
+		subject = "it"
+		s.State = api.WorkloadDown
+	}
+	s.Incident = host
+	s.Explain(api.CauseAwaitsData, host, subject+" waits for the data of its hostPath, which is on "+where)
+	s.Advise(ways...)
+}
+
+func (w workload) acceptLoss(host string) api.Way {
+	return api.Way{
+		Remedy: api.RemedyAcceptStray,
+		Text:   "`sudo relevo workloads accept-loss " + w.title + "` goes on without what " + host + " had in " + strings.Join(w.loosePaths(), ", "),
+	}
 }
 
 // describeStray adds that a running workload has left its data behind, if so.
@@ -73,10 +128,7 @@ func (w workload) describeStray(s *Service) {
 	s.Incident = s.Home.Host
 	s.DataOn = s.Home.Host
 	s.Explain(api.CauseStray, s.DataOn, "it runs without its data, which is on "+s.DataOn)
-	accept := api.Way{
-		Remedy: api.RemedyAcceptStray,
-		Text:   "`sudo relevo workloads accept-loss " + s.Title + "` goes on without what " + s.DataOn + " had in " + strings.Join(w.loosePaths(), ", "),
-	}
+	accept := w.acceptLoss(s.DataOn)
 	switch {
 	case h.Name == "" || h.Removed || replaced:
 		s.Why = "it runs without its data, which is on the former " + s.DataOn

@@ -80,6 +80,7 @@ type Service struct {
 	api.WorkloadStatus
 	Key        string
 	Home       Home // zero = it needs none
+	Waiting    []WaitingPod
 	Earlier    Earlier
 	Protection Protection
 

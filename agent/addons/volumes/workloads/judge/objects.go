@@ -102,6 +102,7 @@ type Pod struct {
 	controller string           // see [Controller.key]
 	consumer   *claims.Consumer // nil unless an operator runs it
 	labels     map[string]string
+	held       bool // see [podspec.HeldImage]
 	endsReady  bool // it was ready until its deletion
 	requests   podspec.Resources
 	restarts   int
@@ -153,6 +154,7 @@ func (p *Pod) UnmarshalJSON(text []byte) error {
 	p.labels = rest.Metadata.Labels
 	p.setOwner(rest.Metadata.OwnerReferences)
 	p.requests = template.Requests()
+	p.held = template.IsHeld()
 	for _, container := range slices.Concat(common.Status.InitContainerStatuses, common.Status.ContainerStatuses) {
 		p.restarts += container.RestartCount
 	}

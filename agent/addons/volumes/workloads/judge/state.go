@@ -197,6 +197,7 @@ func (w workload) describe() Service {
 	} else {
 		w.describeOutage(&s.WorkloadStatus)
 	}
+	w.describeWaiting(&s)
 	w.addProtection(&s, relevant[0])
 	w.describeEarlier(&s)
 	s.Why = sanitize.Text(s.Why, maxWhy)
