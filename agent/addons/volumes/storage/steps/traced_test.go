@@ -167,7 +167,8 @@ const (
 	writePage   = "dd if=/dev/urandom of=data/db bs=4k seek=777 count=1 conv=notrunc oflag=direct status=none"
 )
 
-// The control of TestTracedCopies: one event vanishes unnoticed. Only the verification finds that.
+// The control of TestTracedCopies: one event vanishes unnoticed. Only the verification finds that. To it the page
+// looks like one that has decayed on the first host, so the copy keeps its version until the owner has decided.
 func TestDroppedEvent(t *testing.T) {
 	p := newTracedPair(t, 4096, "rw")
 	p.sh(p.on, newDatabase)
@@ -181,6 +182,10 @@ func TestDroppedEvent(t *testing.T) {
 	if got := p.verify(); !strings.HasSuffix(got, "data/db") {
 		t.Errorf("the verification has found %q", got)
 	}
+	if p.mustCopy(); p.differences() == "" {
+		t.Error("the copy was replaced unasked")
+	}
+	p.recheck = []string{"db"}
 	p.mustCopy()
 	if got := p.differences(); got != "" {
 		t.Errorf("after the repair: %s", got)

@@ -74,6 +74,7 @@ func (c card) boot(t *testing.T, h *Host) {
 type tracedPair struct {
 	*pair
 	onCard, secondCard card
+	recheck            []string // see [Args.Recheck]
 }
 
 func newTracedPair(t *testing.T, blockSize int, options string) *tracedPair {
@@ -126,7 +127,7 @@ func (w *tripwire) Read(b []byte) (int, error) {
 // copyWith copies as for an automatic failover. It calls trip, which may be nil, after some bytes of the transfer.
 func (p *tracedPair) copyWith(bytes int, trip func() error, pods ...string) (c Copy, err error) {
 	p.tickets++
-	args := Args{Ticket: fmt.Sprint("t", p.tickets), From: "on", Pods: pods, Trace: true, StageForFailover: true}
+	args := Args{Ticket: fmt.Sprint("t", p.tickets), From: "on", Pods: pods, Trace: true, StageForFailover: true, Recheck: p.recheck}
 	second := p.second
 	var wire *tripwire
 	second.Dial = func(ctx context.Context, host, ticket string, request io.Reader) (io.ReadCloser, error) {
