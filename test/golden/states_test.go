@@ -22,7 +22,8 @@ var states = []struct {
 	questions []string
 }{
 	{"healthy", func(*testing.T, *cluster) {}, func(s api.Status) bool {
-		return s.Failover.Possible && s.Quorum.Voters == 3 && s.Quorum.Online == 3 && len(s.Standbys) == 2 && s.Standbys[0].Ready && s.Standbys[1].Ready
+		return s.Failover.Possible && s.Quorum.Voters == 3 && s.Quorum.Online == 3 && len(s.Standbys) == 2 && s.Standbys[0].Ready && s.Standbys[1].Ready &&
+			s.Survival.Proven
 	}, all},
 	{"paused", func(t *testing.T, c *cluster) {
 		c.orderUntilDone(t, "pause", "--why", "new switch")
