@@ -5,9 +5,14 @@ package e2e
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/hosts"
@@ -17,7 +22,7 @@ import (
 var onPowerStrip = options{small: true, cards: true, extra: "max_failovers: 100\n"}
 
 // TestPowerStrip upgrades a cluster of the last release host by host, and then cuts the master's power, and all power,
-// under writes. The cluster has to equal its client's map. SLOW=1 does that ten times, NEMESIS= as often as it says.
+// under writes, also beside an unfit standby. The cluster has to equal its client's map, and report no loss. SLOW=1 does that ten times, NEMESIS= as often as it says.
 func TestPowerStrip(t *testing.T) {
 	t.Parallel()
 	c := &cluster{t: t, lab: hosts.NewLab(t, onPowerStrip.lab())}
@@ -40,7 +45,8 @@ func TestPowerStrip(t *testing.T) {
 			c.awaitCut(edits)
 			c.cutAll(edits)
 		}
-		c.waitHealed()
+		c.cutBesideUnfitStandby(edits, round)
+		c.checkNoLossReported()
 		if edits.check(c); t.Failed() {
 			return
 		}
@@ -115,4 +121,64 @@ func (c *cluster) cutAllBootMasterLast(edits *editor) {
 		t.Logf("%s has waited for %s: %+v", standby.Name, master.Name, s.Problems)
 	}
 	t.Fatal("after five blackouts the standby has never taken over without the master")
+}
+
+// cutBesideUnfitStandby cuts the power of a master whose standby follows it, but cannot take over. The master has every
+// acknowledged write, so the API has to return when it boots. In odd rounds the standby loses its power too. It ends edits
+// in the first two rounds of four, so that the standby is ahead only by a Lease.
+func (c *cluster) cutBesideUnfitStandby(edits *editor, round int) {
+	t := c.t
+	master := c.awaitCut(edits)
+	standby := c.besides(master)
+	makeFit := standby.makeUnfit(t)
+	master.waitUntil(t, "to go on without a standby", func(s api.Status) bool {
+		return s.Writes != nil && slices.Equal(s.Writes.Stored, []string{master.Name})
+	})
+	if round%4 < 2 {
+		edits.end()
+	}
+	c.createLease(master)
+	cut := c.hostsOf([]*node{master, standby}[:1+round%2]...)
+	ok(t, c.lab.PowerCut(stepContext(t), cut...))
+	ok(t, c.lab.Boot(within(t, 3*time.Minute), cut...))
+	probe := c.startWriter(c.voter(), fmt.Sprint("unfit", round))
+	probe.waitFor(t, 1, 2*time.Minute)
+	probe.end()
+	makeFit()
+	c.waitHealed()
+}
+
+// makeUnfit keeps a standby from taking over, until makeFit is called. It still follows the master.
+func (n *node) makeUnfit(t *testing.T) (makeFit func()) {
+	const dropIn = "/etc/relevo/relevo.d/unfit.yaml"
+	n.must(t, "echo 'candidate: {never: true}' >"+dropIn+"; sync -f /; systemctl reload relevo")
+	return func() { n.must(t, "rm "+dropIn+"; sync -f /; systemctl reload relevo") }
+}
+
+// createLease makes a write that waits for no disk.
+func (c *cluster) createLease(from *node) {
+	leases := schema.GroupVersionResource{Group: "coordination.k8s.io", Version: "v1", Resource: "leases"}
+	object := &unstructured.Unstructured{Object: map[string]any{
+		"apiVersion": "coordination.k8s.io/v1",
+		"kind":       "Lease",
+		"metadata":   map[string]any{"generateName": "test-"},
+	}}
+	_, err := c.dynamicClient(hosts.VIP, from, time.Minute).Resource(leases).Namespace("default").Create(stepContext(c.t), object, metav1.CreateOptions{})
+	ok(c.t, err)
+}
+
+// checkNoLossReported fails the test if the status calls a write lost, although it was never acknowledged.
+func (c *cluster) checkNoLossReported() {
+	s, err := c.voter().status(stepContext(c.t))
+	ok(c.t, err)
+	if hasProblem(api.CodeWritesLost)(s) {
+		c.t.Errorf("a false alarm: %+v", s.Problems)
+	}
+}
+
+// hasProblem returns a condition for waitUntil.
+func hasProblem(code api.Code) func(api.Status) bool {
+	return func(s api.Status) bool {
+		return slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return p.Code == code })
+	}
 }
