@@ -39,7 +39,9 @@ func (j *Builder) Seal() api.Job {
 	for _, b := range j.Boards {
 		fmt.Fprintln(h, b.Node, b.Role, b.Goes, b.Files)
 		for _, service := range b.Services {
-			fmt.Fprintln(h, service.Name, service.To != "") // whether it stays up
+			if service.Why != "" { // It is down meanwhile. One that moves, or has no forecast, may come and go.
+				fmt.Fprintln(h, service.Name)
+			}
 		}
 	}
 	for _, s := range j.Steps {

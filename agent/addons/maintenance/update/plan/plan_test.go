@@ -125,7 +125,9 @@ func TestDigestTellsWhetherAServiceStaysUp(t *testing.T) {
 	if moves == digest(api.Departure{Name: "wiki", From: "b", Why: "c is off"}) {
 		t.Error("a plan in which the service moves confirms one in which it is down")
 	}
-	if moves != digest(api.Departure{Name: "wiki", From: "b", To: "d"}) {
-		t.Error("another second host withdraws the plan")
+	for _, harmless := range []api.Departure{{Name: "wiki", From: "b", To: "d"}, {Name: "wiki", From: "b"}, {Name: "wiki", From: "c", To: "d"}} {
+		if moves != digest(harmless) {
+			t.Errorf("%+v withdraws the plan", harmless)
+		}
 	}
 }
