@@ -158,7 +158,7 @@ var guestCallsTold = map[string]bool{
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false, backup.PathExpectation: false,
 	backup.PathGeneratedKeys:  false,
 	mastership.PathConfirmers: false, synchronous.PathConfirm: false, synchronous.PathStore: false, reconnect.Path: false, pods.PathWitness: false, absence.Path: false, pods.PathLosses: false,
-	readiness.PathPosition: false, losses.PathAcknowledge: false,
+	readiness.PathPosition: false, readiness.PathAcknowledged: false, losses.PathAcknowledge: false,
 	status.PathPods: false, workloads.PathList: false, workloads.PathSummary: false, workloads.PathMoves: false,
 	notify.PathSync: false, notify.PathRelay: false, notify.PathHook: false,
 	poweroff.PathAnnounce: false, poweroff.PathStop: false, renumber.PathState: false, api.PathVIPPark: false,
