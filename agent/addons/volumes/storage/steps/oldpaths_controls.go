@@ -2,4 +2,7 @@
 
 package steps
 
-const offSpreading, offFloor = false, false
+const (
+	offSpreading = false
+	offFloor     = false
+)

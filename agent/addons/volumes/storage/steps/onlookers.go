@@ -182,13 +182,16 @@ func (o onlooker) restrict(mount *os.File) error {
 // enter runs f in the onlooker's namespace and directory, which has to be the host's directory parent. So no link in a
 // container leads a mount elsewhere.
 func (o onlooker) enter(parent string, f func() error) error {
-	namespace, errNamespace := os.Open(o.proc("ns/mnt"))
-	defer namespace.Close()
-	dir, errDir := os.OpenFile(o.proc("root")+o.dir, unix.O_PATH|unix.O_DIRECTORY, 0)
-	defer dir.Close()
-	if err := errors.Join(errNamespace, errDir); err != nil {
+	namespace, err := os.Open(o.proc("ns/mnt"))
+	if err != nil {
 		return err
 	}
+	defer namespace.Close()
+	dir, err := os.OpenFile(o.proc("root")+o.dir, unix.O_PATH|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
 	found, errFound := dir.Stat()
 	wanted, errWanted := os.Stat(parent)
 	if errFound != nil || errWanted != nil || !os.SameFile(found, wanted) {
