@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/lease/leasefile"
 	"relevo.dev/relevo/agent/util/program"
+	"relevo.dev/relevo/health/storage"
 )
 
 // Local returns this host, which reaches the others through its agent. whereabouts reads the record of a
@@ -72,11 +73,19 @@ func restoreMountsOutside(ctx context.Context) error {
 	return err
 }
 
-// unmountOutside detaches a mount of the host, and so all its copies. systemd hides one of these below the root of a unit
-// with its own mounts, where it would keep the directory busy.
+// unmountOutside detaches the host's mounts at a path, and so all their copies. systemd hides one of these below the root
+// of a unit with its own mounts, where it would keep the directory busy.
 func unmountOutside(ctx context.Context, path string) error {
-	_, err := program.Run(ctx, "nsenter", "--target=1", "--mount", "umount", "--lazy", "--no-canonicalize", path)
-	return err
+	table, err := storage.ReadTable("/proc/1/mountinfo")
+	if err != nil {
+		return err
+	}
+	for range table.Stack(storage.Resolve("/", path)) { // The data lies on a floor.
+		if _, err := program.Run(ctx, "nsenter", "--target=1", "--mount", "umount", "--lazy", "--no-canonicalize", path); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // kubernetesNode returns the name of this host's Node, from the configuration.
