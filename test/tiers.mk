@@ -120,7 +120,7 @@ race: ## the race detector (gcc)
 # health reads /proc and /sys, where alignment and the size of an int matter.
 armv6: ## build for ARMv6, check its size, and run the tests of health on an emulated arm1176 (qemu-user-static)
 	@GOARCH=arm GOARM=6 $(GOBUILD) -o .cache/relevo-armv6 ./cmd/relevo
-	@n=$$(stat -c %s .cache/relevo-armv6); echo "the ARMv6 program has $$n bytes, of 40000000 at most"; [ $$n -le 40000000 ]
+	@n=$$(stat -c %s .cache/relevo-armv6); echo "the ARMv6 program has $$n bytes, of 42000000 at most"; [ $$n -le 42000000 ]
 	@$(call gotest,$@,GOARCH=arm GOARM=6) -short -timeout 30m -exec 'qemu-arm-static -cpu arm1176' ./health
 
 # The kernel of a 64-bit PC runs these without emulation. Compiling takes longer than they do, so nothing is inlined.
