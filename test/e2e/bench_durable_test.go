@@ -98,35 +98,27 @@ func (n *node) countLastingWrites(t *testing.T) (count int) {
 	return count
 }
 
-// durableEvents plays the everyday events against this release and release 8 at the same time.
+// durableEvents plays the everyday events in which the power stays on.
 func (b *bench) durableEvents(p func(string, ...any)) {
 	plan := planEveryday(b.t)
-	runs := []*everydayRun{newEverydayRun(slowRivals[0]), newEverydayRun(slowRival{key: "release", relevo: &options{}, release: "0.0.8"})}
-	var labs sync.WaitGroup
-	for _, r := range runs {
-		labs.Go(func() {
-			b.t.Run(r.key, func(t *testing.T) {
-				r.start(t)
-				for i, e := range plan.sequence {
-					if !e.cutsPower() {
-						r.play(i, e)
-					}
-				}
-			})
-		})
-	}
-	labs.Wait()
-	p("[Everyday events](#everyday-events-on-slow-hosts), %d of each kind, beside a cluster of release 8, which waits for no disk.", plan.repeats)
+	r := newEverydayRun(slowRivals[0])
+	b.t.Run(r.key, func(t *testing.T) {
+		r.start(t)
+		for i, e := range plan.sequence {
+			if !e.cutsPower() {
+				r.play(i, e)
+			}
+		}
+	})
+	p("[Everyday events](#everyday-events-on-slow-hosts), %d of each kind.", plan.repeats)
 	p("Seconds in which neither client had a write acknowledged, and the longest wait of the patient one:\n")
-	p("| | no write | release 8 | longest wait | release 8 |\n|---|---|---|---|---|")
+	p("| | no write | longest wait |\n|---|---|---|")
 	for _, e := range plan.kinds {
 		if !e.cutsPower() {
-			p("| %s | %s | %s | %s | %s |", e.name, runs[0].silence[e.name].cell(1), runs[1].silence[e.name].cell(1),
-				runs[0].longest[e.name].cell(1), runs[1].longest[e.name].cell(1))
+			p("| %s | %s | %s |", e.name, r.silence[e.name].cell(1), r.longest[e.name].cell(1))
 		}
 	}
-	share := func(r *everydayRun) float64 { return 100 * float64(r.unready) / float64(r.probes) }
-	p("| **share of the time in which the standby's `status` rules a failover out, %%** | %.1f | %.1f | | |", share(runs[0]), share(runs[1]))
+	p("| **share of the time in which the standby's `status` rules a failover out, %%** | %.1f | |", 100*float64(r.unready)/float64(r.probes))
 }
 
 // probeFailover counts how often a standby says that it could not take over, until stop is called.

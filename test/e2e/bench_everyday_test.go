@@ -23,7 +23,6 @@ const (
 type slowRival struct {
 	key, name string
 	relevo    *options // nil = it has no agent
-	release   string   // of relevo; "" = this one
 	setUp     func(*race)
 	steady    func(*race) // without relevo; n1 serves afterwards
 	single    bool        // it cannot survive a power cut
@@ -100,12 +99,6 @@ func (b *bench) everyday(p func(string, ...any)) {
 }
 
 func (r *everydayRun) start(t *testing.T) {
-	if r.release != "" {
-		o := onSlowHosts(*r.relevo)
-		r.c = &cluster{t: t, lab: hosts.NewLab(t, o.lab())}
-		r.c.setUp(o, releasedDeb(t, r.release))
-		return
-	}
 	if r.relevo != nil {
 		r.c = newCluster(t, onSlowHosts(*r.relevo))
 		return
