@@ -26,7 +26,7 @@
   ansible.builtin.set_fact:
     relevo_reached: "{{ ansible_play_batch }}"
 
-# Hosts outside --limit are asked too. Without the package, or with release 8, only the configuration can tell.
+# Hosts outside --limit are asked too. Without the package, or with one before release 9, only the configuration can tell.
 - name: Ask every host whether it is a member
   ansible.builtin.shell: |
     relevo members --self --output json

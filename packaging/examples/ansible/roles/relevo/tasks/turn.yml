@@ -7,20 +7,8 @@
   block:
     - name: Wait until the cluster would survive its master
       ansible.builtin.command: relevo status --wait {{ relevo_wait | quote }}
-      register: relevo_gate
       changed_when: false
-      failed_when: relevo_gate.rc != 0 and not (relevo_gate.rc == 2 and relevo_outdated)
       when: relevo_require_failover | bool
-
-    - name: Ask release 8, which has no --wait, whether a failover is possible
-      ansible.builtin.command: relevo status --output json
-      register: relevo_old_gate
-      until: relevo_old_gate.stdout is search('"(possible|manual)":\s*true')
-      retries: 60
-      delay: 5
-      changed_when: false
-      failed_when: false
-      when: relevo_gate.rc | default(0) == 2
 
     - name: Upgrade
       when: relevo_outdated and not relevo_idle
