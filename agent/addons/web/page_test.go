@@ -3,6 +3,7 @@
 package web
 
 import (
+	"encoding/json"
 	"fmt"
 	"log/slog"
 	"math"
@@ -79,11 +80,26 @@ func open(t *testing.T, answers map[string]any) (b *browser.Browser, url string,
 	return b, url, refusal
 }
 
+// grading gives a made-up status the state that an agent would, unless it has one.
+type grading struct{ http.ResponseWriter }
+
+func (g grading) Write(text []byte) (int, error) {
+	var status api.Status
+	if json.Unmarshal(text, &status) != nil || status.Cluster == "" || status.State != "" {
+		return g.ResponseWriter.Write(text)
+	}
+	status.State = status.Verdict()
+	return len(text), json.NewEncoder(g.ResponseWriter).Encode(status)
+}
+
 // logIn logs a browser in at the real files, with made-up answers; a handler among them gives its own. While refusal
 // is not 0, it is their status.
 func logIn(t *testing.T, answers map[string]any) (b *browser.Browser, url string, refusal *atomic.Int32) {
 	s, refusal := New(Config{StateDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}), new(atomic.Int32)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.RequestURI == "/api/status" {
+			w = grading{w}
+		}
 		if question, ok := strings.CutPrefix(r.RequestURI, "/api/"); !ok {
 			s.ServeHTTP(w, r)
 		} else if r.Method == http.MethodGet && !forwards(s, r.RequestURI) {

@@ -31,7 +31,7 @@ func TestPageOfVolumes(t *testing.T) {
 	bytes, copied := int64(1_250_000_000), time.Now().Add(-12*time.Minute)
 	namespaces := []api.App{
 		{Name: "ns.wiki", State: api.AppRunning, Board: "pi1", Folder: "/data", CopyBoard: "pi2", Copied: copied,
-			CopyInterval: 60, AutoFailover: &api.AutoFailover{Ready: true, Wait: 25}},
+			CopyInterval: 60, AutoFailover: &api.AutoFailover{Ready: true, Wait: 25}, Settings: &api.AppSpec{AutoFailover: new(true)}},
 		{Name: "ns.blog", State: api.AppRunning, Board: "pi1", Folder: "/data", CopyBoard: "pi2", Copied: copied},
 		{Name: "ns.shop", State: api.AppWorking, Board: "pi2", Work: &api.AppWork{Verb: api.VerbAppMove, Step: "copy", Done: 1, Steps: 5}},
 	}

@@ -233,14 +233,14 @@ function acknowledge(title) {
 const backupTones = {running: 'main', good: 'ok', incomplete: 'warning'};
 
 // backedUp returns a function that tells how far a requested backup is. Its host forgets the request when its agent
-// restarts, and release 8 names none.
+// restarts.
 function backedUp() {
   let seen = false;
   return ({backup: asked}) => {
-    const writer = asked && known.status.backups?.find(w => w.node === asked.node);
-    const request = writer?.request?.id === asked?.id && writer?.request;
+    const writer = known.status.backups?.find(w => w.node === asked.node);
+    const request = writer?.request?.id === asked.id && writer?.request;
     seen ||= Boolean(request);
-    if (!request) return asked && !seen && writer && !writer.missing ? ['main', t('backup.running')] : ['off', t('backup.unknown')];
+    if (!request) return !seen && writer && !writer.missing ? ['main', t('backup.running')] : ['off', t('backup.unknown')];
     return [backupTones[request.outcome] ?? 'critical', [word('backup', request.outcome), ' ', said(request.why)]];
   };
 }

@@ -11,7 +11,7 @@ export const title = app => app.title?.[language] || app.title?.en || app.name;
 // A field is a question of the application, or with `own` one of relevo's. Its default is the present setting, and is not sent.
 function fields(verb, app, gap) {
   const boards = (known.members?.members ?? []).filter(m => m.status === 'alive' && m.role !== 'guest').map(m => m.node);
-  const settings = app.settings ?? {auto_failover: Boolean(app.auto_failover)}; // Release 8 sends none.
+  const settings = app.settings ?? {auto_failover: false}; // Without a record there are none.
   const own = (key, type, more) => ({own: true, key, type, text: t(`app.choose.${key}`), empty: t('app.any'), ...more, ...key in settings && {default: `${settings[key]}`}});
   if (verb === 'move') return [own('on', 'choice', {choices: boards.filter(b => b !== app.board)})];
   const auto = own('auto_failover', 'bool');

@@ -30,13 +30,9 @@ function news({fates = [], workloads}) {
 
 const silentServices = () => [...new Set(known.services?.services.filter(s => s.health === 'failing').map(s => s.name))];
 
-// stateOf returns the agent's verdict. Release 8 sends none.
-const stateOf = ({state, problems, workloads}) =>
-  state ?? (problems.some(p => p.severity === 'critical') ? 'critical' : problems.length ? 'warning' : workloads?.unknown ? 'unknown' : 'ok');
-
 // headline chooses the words for a status. It grades nothing.
 function headline(status) {
-  const {master, failover, problems, pause, quorum, workloads, services_only: servicesOnly} = status;
+  const {state, master, failover, problems, pause, quorum, workloads, services_only: servicesOnly} = status;
   const broken = master?.api && master.api !== 'ok';
   const phase = !master ? 'none' : master.state || (broken ? 'broken' : 'serves');
   const who = t(`master.${phase}`, master);
@@ -47,7 +43,6 @@ function headline(status) {
   if (phase !== 'serves' && !servicesOnly) return [t(quorum.have_quorum && ['starting', 'stopping'].includes(phase) ? 'verdict.changing' : 'verdict.down'), `${who}.`];
   const sentence = servicesOnly ? t('services.only') : `${who}; ${t(pause ? 'failover.paused' : failover.possible ? 'failover.to' : failover.manual ? 'failover.manual' : 'failover.none', failover)}.`;
   const down = workloads?.affected?.filter(alarming) ?? [];
-  const state = stateOf(status);
   const fewer = workloads?.running < workloads?.total;
   if (down.length) return [t(down.length > 1 || workloads.total - workloads.running > 1 ? 'verdict.workloads' : 'verdict.workload', {...workloads, name: apart(down[0].title)}), sentence];
   if (pause) return [t('verdict.paused'), sentence];
@@ -59,7 +54,7 @@ function headline(status) {
 export function verdict(status) {
   const [title, sentence] = headline(status);
   if (!status.term && deploying()) return {tone: 'warning', title: t('verdict.deploying'), sentence};
-  return {tone: stateOf(status) === 'unknown' ? 'warning' : stateOf(status), title, sentence};
+  return {tone: status.state === 'unknown' ? 'warning' : status.state, title, sentence};
 }
 
 function masterCard({master, vip}) {

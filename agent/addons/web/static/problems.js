@@ -93,7 +93,7 @@ function describe(p) {
   const named = spell => record ? {...all, name: spell(record)} : all;
   const key = narrower && text(`advice.${code}.${narrower}`) ? `${code}.${narrower}` : code;
   const title = filled(`problem.${key}`, named(recordTitle)) ?? filled(`problem.${code.split('.')[0]}`, named(recordTitle));
-  if (code === 'workloads-down' && title && !narrower) { // Release 8 tells no causes.
+  if (code === 'workloads-down' && title && !narrower) { // The list of services may be missing.
     return services.some(w => w.cause) ? outage(title, p, services) : untranslated(title, why, todo);
   }
   if (losses.length) return [h('p', h('strong', title)), h('p', t('loss.choose')), choices(losses), h('div.row', losses.length > 1 && action('accept-loss'))];
