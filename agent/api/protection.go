@@ -11,7 +11,7 @@ func ProtectCommand(title string) string { return "`sudo relevo workloads protec
 // FailureNotBegun is the kind of a refusal of [VerbWorkloadsProtect] that another attempt would meet too.
 const FailureNotBegun FailureCode = "not-begun"
 
-// NotBegun returns an error of the kind [FailureNotBegun]. Release 8 knows it by the words "nothing was begun".
+// NotBegun returns an error of the kind [FailureNotBegun].
 func NotBegun(why string) error { return codedError{"nothing was begun: " + why, FailureNotBegun} }
 
 // ProtectionPlan tells what [VerbWorkloadsProtect] does, or has begun.
@@ -19,10 +19,10 @@ type ProtectionPlan struct {
 	Services []ServicePlan `json:"services"`
 	// Digest stands for the plan. An order with it leaves out each service whose plan has changed since.
 	Digest string `json:"digest"`
-	// Fences means that [Order.Fence] was heeded. Release 8 reads this.
+	// Fences means that [Order.Fence] was heeded.
 	Fences bool `json:"fences,omitempty"`
-	// LeastWait is how long a host is lost before a service can start from a copy by itself. Release 8 tells none,
-	// and plans an automatic failover unasked.
+	// LeastWait is how long a host is lost before a service can start from a copy by itself. Release 9 reads this,
+	// and takes a plan without it for one that ignores the choice of an automatic failover.
 	LeastWait float64 `json:"least_wait_seconds,omitempty"`
 }
 

@@ -62,7 +62,7 @@ type WorkloadStatus struct {
 	Do      string        `json:"do,omitempty"`   // "" = it needs nobody yet
 	Ways    []string      `json:"ways,omitempty"` // the alternatives in Do, if it has several; see [WorkloadStatus.Advise]
 	// Cause, Remedies and Values say the same as Why and Do to a program. Values.Other is the host with the copy, unless
-	// Cause tells otherwise, and Values.Name is an [App.Name]. A master of release 8 sends none of them.
+	// Cause tells otherwise, and Values.Name is an [App.Name].
 	Cause    Cause    `json:"cause,omitempty"`
 	Remedies Remedies `json:"remedies,omitempty"`
 	Values   Values   `json:"values,omitzero"`

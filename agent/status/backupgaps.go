@@ -8,12 +8,7 @@ func backupProblems(out *problemList, summary *api.WorkloadSummary) {
 		return
 	}
 	for _, gap := range summary.BackupGaps {
-		why := "protected data has moved, and its old path has only a link, so a backup succeeds without it"
-		if gap.MissesMounts {
-			why = "relevo mounts protected data at its old path, and these containers do not get that mount, so a backup succeeds without it"
-		} else if len(gap.Mount) == 0 {
-			why = "that data is on " + api.SomeOf(gap.RunOn) + ", and no such job is sure to run there"
-		}
+		why := "relevo mounts protected data at its old path, and these containers do not get that mount, so a backup succeeds without it"
 		what := gap.Title() + " does not get the data of " + api.SomeOf(gap.Claims)
 		out.warn(api.CodeVolumeBackup, about{Name: gap.Namespace + "/" + gap.Object}, what, why, gap.Advice())
 	}

@@ -59,9 +59,6 @@ func (c *Catalogue) forward(ctx context.Context, order api.Order, reply api.Done
 	if err != nil {
 		return reply, err
 	}
-	if err := c.checkMasterHasHTTPS(ctx, order, f); err != nil {
-		return reply, err
-	}
 	source, err := json.Marshal(f)
 	if err != nil {
 		return reply, err

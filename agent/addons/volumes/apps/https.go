@@ -1,9 +1,7 @@
 package apps
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -13,8 +11,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/apps/folder"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/kube"
 )
 
@@ -46,27 +42,6 @@ func wantsHTTPS(spec *api.AppSpec, installed plan.Release, source *folder.Folder
 		return installed.Address.HasIngress() && source.MainPort().Name == folder.WebPort
 	}
 	return source.HTTPS
-}
-
-// lacksHTTPS reports whether a member could become a master of release 8. That announces no Ingress by mDNS, so the
-// application would lose its only address.
-func lacksHTTPS(member gossip.Member) bool {
-	return member.Tags[cluster.TagCandidate] != "" && member.Tags[cluster.TagRelease] == ""
-}
-
-// checkMasterHasHTTPS fails if an order may need HTTPS, and the master runs release 8. That master would open a plain
-// port without saying so.
-func (c *Catalogue) checkMasterHasHTTPS(ctx context.Context, order api.Order, source *folder.Folder) error {
-	spec := cmp.Or(order.App, &api.AppSpec{})
-	keepsAddress := order.Verb == api.VerbAppUpdate && spec.Plain == nil
-	if keepsAddress || !wantsHTTPS(spec, plan.Release{}, source) {
-		return nil
-	}
-	master, err := c.cluster.Master(ctx)
-	if member, _ := c.cluster.Member(master); err == nil && lacksHTTPS(member) {
-		return errors.New("HTTPS needs a newer relevo on the master, " + master + ": upgrade it; or add --plain, so that " + plainRisk)
-	}
-	return err
 }
 
 // planHTTPS returns the IngressClass for the next release. Where HTTPS is not possible it refuses, and offers a plain port.
@@ -105,10 +80,6 @@ func (d *draft) whyNoHTTPS(ctx context.Context, classes []ingressClass) string {
 	}
 	if d.Record.Release.Address.HasIngress() { // A controller that is down for now must not prevent an update.
 		return ""
-	}
-	members := d.Hosts.KnownMembers()
-	if i := slices.IndexFunc(members, lacksHTTPS); i >= 0 {
-		return "a newer relevo on " + members[i].Node + ", which may become the master: upgrade it"
 	}
 	address := net.JoinHostPort(d.VIP, strconv.Itoa(plan.HTTPSPort))
 	if err := d.Hosts.ProbeTCP(ctx, address, controllerTimeout); err != nil {

@@ -14,7 +14,6 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 )
 
@@ -50,14 +49,12 @@ func (*fakeKube) ListPath(_ context.Context, namespace, _, kind string) (string,
 
 type fakeHosts struct {
 	storage.Hosts
-	members  []gossip.Member
 	probeErr error
 	device   netip.Addr    // that has every name
 	ahead    time.Duration // of the cluster's clock
 }
 
 func (h *fakeHosts) Now() time.Time                                        { return time.Now().Add(h.ahead) }
-func (h *fakeHosts) KnownMembers() []gossip.Member                         { return h.members }
 func (*fakeHosts) Member(string) (gossip.Member, bool)                     { return gossip.Member{}, false }
 func (h *fakeHosts) ResolveLocal(context.Context, string) netip.Addr       { return h.device }
 func (h *fakeHosts) ProbeTCP(context.Context, string, time.Duration) error { return h.probeErr }
@@ -74,7 +71,6 @@ func TestPlanOfAddress(t *testing.T) {
 	secure := plan.Address{Scheme: "https", Host: "gitea", Port: plan.HTTPSPort}
 	toHTTPS := api.AppSpec{Plain: new(false)}
 	toPlain := api.AppSpec{Plain: new(true)}
-	release8 := []gossip.Member{{Node: "n2", Tags: map[string]string{cluster.TagCandidate: "1"}}}
 	for name, c := range map[string]struct {
 		app, classes, ingresses string
 		installed               plan.Address
@@ -88,7 +84,6 @@ func TestPlanOfAddress(t *testing.T) {
 		"another default class":        {classes: traefik + "," + marked, url: "https://gitea.local", says: "whether the ingress controller marked keeps"},
 		"no controller":                {says: "--plain, where passwords cross the LAN unencrypted"},
 		"no answer":                    {classes: traefik, hosts: fakeHosts{probeErr: errors.New("refused")}, says: "192.0.2.1:443, where nothing answers"},
-		"a candidate of release 8":     {classes: traefik, hosts: fakeHosts{members: release8}, says: "a newer relevo on n2"},
 		"plain":                        {classes: traefik, spec: toPlain, url: "http://gitea.local:30081", says: plainRisk},
 		"a port":                       {spec: api.AppSpec{Port: 30600}, url: "http://gitea.local:30600", says: plainRisk},
 		"a port, and HTTPS":            {classes: traefik, spec: api.AppSpec{Port: 30600, Plain: new(false)}, says: "leave one of the two out"},

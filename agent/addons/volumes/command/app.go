@@ -154,7 +154,7 @@ func showAppNotes(p *cli.Printer, x api.App) {
 	}
 }
 
-// describeReturn tells why an application runs on other data than its last. A master of release 8 sends no kind.
+// describeReturn tells why an application runs on other data than its last.
 func describeReturn(p *cli.Printer, b api.AppReturn) string {
 	ago := p.Since(b.At)
 	age := cli.Duration(b.At.Sub(b.Copied))

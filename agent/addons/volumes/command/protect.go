@@ -123,10 +123,6 @@ func orderProtection(ctx context.Context, c *api.Client, order api.Order) (*api.
 	if err == nil && done.Protection == nil {
 		return nil, wait.Permanent(maintenancecmd.ErrNoPlan)
 	}
-	if err == nil && ignoresChoice(done.Protection, order.App) {
-		return nil, wait.Permanent(errors.New("the relevo of this host or of the master is too old to let a service wait for its host: " +
-			"upgrade it, use `sudo relevo volume protect`, or give only --auto-failover"))
-	}
 	return done.Protection, err
 }
 

@@ -26,9 +26,6 @@ func (a protectingAgent) Do(ctx context.Context, o api.Order) (api.Done, error) 
 	}
 	edit := &api.Edit{Text: "unpin it", Commands: []string{"kubectl patch"}}
 	plan := &api.ProtectionPlan{Services: []api.ServicePlan{{Title: "pinned", Action: api.ProtectNothing, Edit: edit}}}
-	if o.To != "unasked" { // That plan is from release 8.
-		plan.LeastWait = 25
-	}
 	for name := range strings.FieldsFuncSeq(o.To, func(r rune) bool { return r == ',' }) {
 		plan.Services = append(plan.Services, api.ServicePlan{Title: name, App: name, Action: api.ProtectFailover, CopyHost: "n3", Price: []string{"it costs"}})
 	}
@@ -52,9 +49,6 @@ func TestWorkloadsOrders(t *testing.T) {
 		{"protect good -y", cli.ExitOK, "good: copied to n3"},
 		{"protect bad good -y", cli.ExitError, "bad: not possible: no room\ngood: copied to n3"},
 		{"protect planless", cli.ExitError, "without a plan"},
-		{"protect unasked -y", cli.ExitError, "too old to let a service wait"},
-		{"protect unasked -y --auto-failover --failover-wait 5m", cli.ExitError, "too old to let a service wait"},
-		{"protect unasked --dry-run --auto-failover", cli.ExitOK, "copies, failover"},
 		{"accept-loss", cli.ExitOK, "to= "},
 		{"accept-loss web", cli.ExitOK, "to=web "},
 	} {
@@ -139,19 +133,6 @@ func TestListsOfASlowAPI(t *testing.T) {
 		code, _, errs := clitest.Run(t, clitest.With(NewVolumeCommand), env, "volume", verb, "wiki", "-y")
 		if code != cli.ExitError || !strings.Contains(errs, "too slow") {
 			t.Errorf("%s without a list: %d, %q", verb, code, errs)
-		}
-	}
-}
-
-func TestOnlyRefusalsEndTheRetries(t *testing.T) {
-	for err, want := range map[error]bool{
-		api.NotBegun("no room"):                           true,
-		errors.New("n1 says: nothing was begun: no room"): true, // release 8
-		errors.New("the master, n1, does not answer"):     false,
-		nil: false,
-	} {
-		if isNotBegun(err) != want {
-			t.Errorf("%v: want %v", err, want)
 		}
 	}
 }

@@ -49,15 +49,3 @@ A copy lacks the last writes, normally those of a minute and at most those of te
 		return nil
 	}
 }
-
-// ignoresChoice reports whether a plan comes from release 8, which gives each service an automatic failover after the
-// shortest wait, and the owner has not asked for just that.
-func ignoresChoice(plan *api.ProtectionPlan, spec *api.AppSpec) bool {
-	switch {
-	case plan.LeastWait > 0:
-		return false
-	case spec.AutoFailover != nil && (!*spec.AutoFailover || spec.FailoverWait != ""):
-		return true
-	}
-	return spec.AutoFailover == nil && titlesWith(plan, api.ProtectFailover) != nil
-}

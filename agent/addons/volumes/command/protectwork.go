@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	maintenancecmd "relevo.dev/relevo/agent/addons/maintenance/command"
@@ -68,12 +67,6 @@ func (j *appCommand) carryOutProtection(ctx context.Context, c *api.Client, orde
 	}
 }
 
-// isNotBegun reports whether the master has refused an order for a reason that another attempt would meet too.
-func isNotBegun(err error) bool {
-	return api.FailureOf(err) == api.FailureNotBegun ||
-		(err != nil && strings.Contains(err.Error(), "nothing was begun")) // Release 8 sends no code.
-}
-
 // beginProtection repeats an order until all of it has begun, also through a change of the master. The digest keeps
 // that to what was agreed on.
 func beginProtection(ctx context.Context, c *api.Client, order api.Order, agreed *api.ProtectionPlan) (*api.ProtectionPlan, error) {
@@ -82,7 +75,7 @@ func beginProtection(ctx context.Context, c *api.Client, order api.Order, agreed
 	for before := len(agreed.Services); ; {
 		var plan *api.ProtectionPlan
 		err := wait.Retry(ctx, maintenancecmd.AgentPatience, func() (err error) {
-			if plan, err = orderProtection(ctx, c, order); isNotBegun(err) {
+			if plan, err = orderProtection(ctx, c, order); api.FailureOf(err) == api.FailureNotBegun {
 				return wait.Permanent(err)
 			}
 			return err

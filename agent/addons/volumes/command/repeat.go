@@ -81,7 +81,7 @@ func isFulfilled(o api.Order, records []api.App, claims []api.Volume) bool {
 
 // hasSettings reports whether a record has each setting that spec gives. A place with a directory never counts as had.
 func hasSettings(record api.App, spec api.AppSpec) bool {
-	has := cmp.Or(record.Settings, &api.AppSpec{}) // Release 8 tells none.
+	has := cmp.Or(record.Settings, &api.AppSpec{})
 	sameText := func(want, have string) bool { return want == "" || strings.EqualFold(want, have) }
 	sameChoice := func(want, have *bool) bool { return want == nil || (have != nil && *want == *have) }
 	sameTime := func(want, have string) bool {

@@ -189,11 +189,7 @@ func (t *Task) rollBackData(ctx context.Context) error {
 			return t.RunOnHost(ctx, from, steps.Give, steps.Args{Ticket: ticket, SendNewestCopy: true}, nil)
 		}
 		receive := func(ctx context.Context) error {
-			source := steps.Facts{
-				Newest: facts.Newest,
-				Format: steps.Format, // Release 8 reads this.
-			}
-			args := steps.Args{Ticket: ticket, From: from.Host, Source: source}
+			args := steps.Args{Ticket: ticket, From: from.Host, Source: steps.Facts{Newest: facts.Newest}}
 			return t.RunOnHost(ctx, t.Record.Primary, steps.Back, args, nil)
 		}
 		return runBothEnds(ctx, send, receive)

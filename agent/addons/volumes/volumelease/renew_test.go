@@ -15,7 +15,7 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// limitedVoter has the limits of a call to a voter of release 8, and grants all else.
+// limitedVoter has the limits of a call to a voter of release 9, and grants all else.
 type limitedVoter struct{}
 
 func (limitedVoter) PostJSON(_ context.Context, _, _ string, in, out any) error {

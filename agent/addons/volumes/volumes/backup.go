@@ -13,7 +13,7 @@ import (
 	"relevo.dev/relevo/agent/kube"
 )
 
-// A protected claim is mounted at its old path. Some containers do not get that mount, and release 8 leaves a link.
+// A protected claim is mounted at its old path. Some containers do not get that mount.
 
 // ReadReaders lists the workloads of all namespaces that may be backups.
 func ReadReaders(ctx context.Context, env storage.Env) (all []backups.Reader, err error) {
@@ -32,22 +32,6 @@ func ReadReaders(ctx context.Context, env storage.Env) (all []backups.Reader, er
 
 // finalPlace returns where the data is when the planned protect has ended.
 func (d *draft) finalPlace() plan.Place { return cmp.Or(d.FinalPrimary, d.Record.Primary) }
-
-// planLinks refuses to take claims out of all backups of their old paths, as a host of release 8 would.
-func (d *draft) planLinks(groups []claimGroup) {
-	for _, group := range groups {
-		if group.host.ShowsOldPaths || d.wasOrdered() {
-			continue
-		}
-		d.Plan.BackupGap = true
-		harm := "relevo on " + group.host.Host + " would leave only a link at a claim's old path, and a backup would not notice: upgrade it"
-		if d.Request.App.AcceptBackupGap {
-			d.Warn(harm)
-		} else {
-			d.Refuse("%s first, or type %s", harm, api.AppCommand("protect", d.Record.Name, "--accept-backup-gap"))
-		}
-	}
-}
 
 // wasOrdered reports whether the request continues a gathering or a split, whose plan the operator has seen.
 func (d *draft) wasOrdered() bool {
@@ -110,10 +94,9 @@ func (d *draft) admitUnasked(ctx context.Context, groups []claimGroup) ([]claimG
 		return groups, nil
 	}
 	gaps, err := d.findBackupGaps(ctx, groups[i:i+1], groups[i].host.Place)
-	if (len(gaps) > 0 || !groups[i].host.ShowsOldPaths) && d.Record.ClaimsChanging() {
+	if len(gaps) > 0 && d.Record.ClaimsChanging() {
 		return nil, nil
 	}
-	d.planLinks(groups[i : i+1])
 	d.planBackupGaps(gaps)
 	return groups, err
 }

@@ -176,7 +176,7 @@ func (q *quietCluster) Ask(ctx context.Context, host, name string, args, result 
 	case *steps.Facts:
 		*result = steps.Facts{
 			NodeName: host, Now: time.Now(), Room: 1 << 40, Memory: 1 << 40, HasData: true, Sum: quietCopy.Sum, Newest: &quietCopy,
-			Staged: true, ShowsOldPaths: true, Records: map[string]bool{},
+			Staged: true, Records: map[string]bool{},
 		}
 	case *[]steps.Location:
 		*result = []steps.Location{{Path: args.(steps.Args).Claims[0].Path}}

@@ -89,7 +89,6 @@ func (d *draft) planProtect(ctx context.Context) error {
 	if err := d.planRemainingGroups(ctx, groups, joiningBytes); err != nil || d.Request.Automatic || d.Refused() {
 		return err
 	}
-	d.planLinks(allGroups)
 	gaps, err := d.findBackupGaps(ctx, allGroups, d.finalPlace())
 	d.planBackupGaps(gaps)
 	return err

@@ -10,8 +10,7 @@ const AppLabel = "relevo.dev/app"
 // Here is the value of the label on the one Node that has the data.
 const Here = "here"
 
-// HTTPSPort is the port of an application behind an Ingress. It is no node port, so Kubernetes refuses the update by
-// which a master of release 8 would open a plain one.
+// HTTPSPort is the port of an application behind an Ingress. It is no node port.
 const HTTPSPort = 443
 
 // Address tells where an application is found.
@@ -23,8 +22,8 @@ type Address struct {
 	Domains bool   `json:"domains,omitempty"`
 }
 
-// HasIngress reports whether the application is served by HTTPS through an Ingress. That has no field of its own, since
-// release 8 would drop it from the record.
+// HasIngress reports whether the application is served by HTTPS through an Ingress. Stored records have no field
+// for that.
 func (a Address) HasIngress() bool { return a.Scheme == "https" && a.Port == HTTPSPort }
 
 // URLs returns the application's URL with its .local name, and with the virtual IP. An Ingress answers only by name.

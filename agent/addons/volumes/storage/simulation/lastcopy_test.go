@@ -51,7 +51,7 @@ func TestNewMasterKnowsTheAgeOfTheCopy(t *testing.T) {
 	})
 }
 
-// A blackout may lose the last writes to a Lease, and a master of release 8 does not read it.
+// A blackout may lose the last writes to a Lease.
 func TestFailoverNeedsNoNoteOfTheLastCopy(t *testing.T) {
 	autoScenario(t, func(o *operator) {
 		o.keepWriting(15 * time.Minute) // longer than --max-loss
@@ -73,7 +73,7 @@ func TestFailoverNeedsNoNoteOfTheLastCopy(t *testing.T) {
 	})
 }
 
-// A master of release 8 writes the record, and leaves the Lease as it is.
+// A master that cannot write the Lease writes the record, and leaves the Lease as it is.
 func TestNewerRecordVoidsTheNoteOfTheLastCopy(t *testing.T) {
 	autoScenario(t, func(o *operator) {
 		o.keepWriting(2 * time.Minute)

@@ -49,7 +49,7 @@ func (c Claim) invalid() bool {
 // Location describes the directory of a claim.
 type Location struct {
 	Path             string `json:"path,omitempty"`     // without symbolic links; "" = it does not exist
-	Identity         string `json:"identity,omitempty"` // see [identityOf]; release 8 tells none
+	Identity         string `json:"identity,omitempty"` // see [identityOf]
 	Disk             string `json:"disk,omitempty"`     // the [Args.Disk] that puts the data on the same file system
 	Size             int64  `json:"size"`
 	AtLeast          bool   `json:"at_least,omitempty"` // Size is incomplete

@@ -34,17 +34,11 @@ const (
 // time at which the newest copy was last seen to equal the live data.
 func (t *task) gatherFacts(ctx context.Context) (_ any, err error) {
 	facts := Facts{
-		Format:           Format,
-		Now:              time.Now(),
-		MountID:          t.host.Boot,
-		HasData:          exists(t.dataDir()),
-		SupportsLeases:   true,
-		SupportsServices: true,
-		Verifies:         true,
-		Recalls:          true,
-		ShowsOldPaths:    true,
-		MaxRecords:       MaxRecords,
-		Staged:           exists(t.stagedStampsPath()),
+		Now:           time.Now(),
+		MountID:       t.host.Boot,
+		HasData:       exists(t.dataDir()),
+		ShowsOldPaths: true,
+		Staged:        exists(t.stagedStampsPath()),
 	}
 	if t.args.ListRecords {
 		facts.Records = t.host.knownRecords()

@@ -43,9 +43,6 @@ import (
 // Root lies outside the directories of k3s and relevo, which their uninstallers delete.
 const Root = "/var/lib/relevo-apps"
 
-// Format is the value of [Facts.Format].
-const Format = 2
-
 // MaxRecords is how many applications, protected namespaces and services a cluster can have together. A list of them
 // must stay below sanitize.MaxItems.
 const MaxRecords = 250
@@ -155,7 +152,7 @@ type Facts struct {
 	HostPaths map[string]PathState `json:"host_paths,omitempty"` // of [Args.HostPaths]
 	Resolvers []string             `json:"resolvers,omitempty"`  // the addresses of its DNS servers
 
-	ShowsOldPaths bool `json:"old_paths,omitempty"` // it mounts a claim at its old path; release 8 leaves a link there
+	ShowsOldPaths bool `json:"old_paths,omitempty"` // always true. Release 9 reads this, and otherwise refuses to protect.
 	Unused        bool `json:"unused,omitempty"`    // proven for [Args.CheckUse]
 
 	Records map[string]bool `json:"records,omitzero"` // for [Args.ListRecords]; nil = not known
@@ -165,14 +162,6 @@ type Facts struct {
 	Newest *Copy           `json:"newest,omitempty"`
 	Copies map[int]Copy    `json:"copies,omitempty"` // generations by number; of many, a selection
 	Asides map[string]Copy `json:"asides,omitempty"` // by directory, with "data" itself
-
-	// Release 8 refuses a feature for a host that does not send these constants. Without Format it starts rsync.
-	Format           int  `json:"format,omitempty"`      // Release 8 reads this.
-	MaxRecords       int  `json:"max_records,omitempty"` // Release 8 reads this.
-	SupportsLeases   bool `json:"leases,omitempty"`      // Release 8 reads this.
-	SupportsServices bool `json:"services,omitempty"`    // Release 8 reads this.
-	Verifies         bool `json:"verifies,omitempty"`    // Release 8 reads this.
-	Recalls          bool `json:"recalls,omitempty"`     // Release 8 reads this.
 }
 
 // NewestNumber returns the number of the host's newest generation, or 0.
@@ -455,7 +444,7 @@ func (a Args) check() error {
 }
 
 // ValidDisk reports whether a path is absolute, clean and short, and has no control character, percent sign or
-// backslash. A host of release 8 would refuse any other path.
+// backslash. A host of the previous release would refuse any other path.
 func ValidDisk(path string) bool {
 	return filepath.IsAbs(path) &&
 		filepath.Clean(path) == path &&
