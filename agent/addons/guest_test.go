@@ -157,7 +157,7 @@ var guestCallsTold = map[string]bool{
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, activity.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false, backup.PathExpectation: false,
 	backup.PathGeneratedKeys:  false,
-	mastership.PathConfirmers: false, synchronous.PathConfirm: false, synchronous.PathStore: false, reconnect.Path: false, pods.PathWitness: false, absence.Path: false, pods.PathLosses: false,
+	mastership.PathConfirmers: false, synchronous.PathStore: false, reconnect.Path: false, pods.PathWitness: false, absence.Path: false, pods.PathLosses: false,
 	readiness.PathPosition: false, readiness.PathAcknowledged: false, losses.PathAcknowledge: false,
 	status.PathPods: false, workloads.PathList: false, workloads.PathSummary: false, workloads.PathMoves: false,
 	notify.PathSync: false, notify.PathRelay: false, notify.PathHook: false,
@@ -280,7 +280,7 @@ func TestUnheardGuest(t *testing.T) {
 func runFalseMaster(h *testcluster.Host) (*peer.Port, func()) {
 	h.World.T.Helper()
 	lie := map[string]any{
-		membership.PathDeclaration: membership.Declaration{Voter: true, Candidate: true}, cluster.PathMemberState: cluster.MemberState{Arbiter: h.Name, Guests: true}, ops.PathGranted: ops.GrantReply{Access: api.Access{Role: api.Admin}},
+		membership.PathDeclaration: membership.Declaration{Voter: true, Candidate: true}, cluster.PathMemberState: cluster.MemberState{Arbiter: h.Name}, ops.PathGranted: ops.GrantReply{Access: api.Access{Role: api.Admin}},
 		membership.PathWho: membership.WhoReply{Alive: true, Address: "10.0.0.99", Machine: "ff"},
 		cluster.PathSummary: status.Summary{Role: api.RoleMaster, Phase: "master", Term: 99, Arbiter: h.Name, Standby: &api.Standby{Node: "n2", Ready: true}, Forecast: &mastership.Forecast{Possible: true, To: h.Name},
 			View: &cluster.View{Term: 99, Holder: h.Name, Servers: []quorum.Server{{Node: h.Name, Voter: true}}}},

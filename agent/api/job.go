@@ -189,7 +189,6 @@ type K3sKeys struct {
 	Settings       map[string][]string `json:"settings,omitempty"`
 	Names          []string            `json:"names,omitempty"` // in the certificate of the API
 	KubeconfigMode string              `json:"kubeconfig_mode,omitempty"`
-	Synchronous    bool                `json:"synchronous,omitempty"`
 	PodFailover    bool                `json:"pod_failover,omitempty"`
 
 	At   netip.AddrPort `json:"at,omitzero"`

@@ -111,7 +111,7 @@ type Done struct {
 	Text string `json:"text"`           // what was done, and what follows
 	Next string `json:"next,omitempty"` // what the owner may type now, after VerbLeave
 	Term uint64 `json:"term"`           // the newest term before the order
-	// Unchanged means that all was as the order asks already. Release 8 never sets it.
+	// Unchanged means that all was as the order asks already.
 	Unchanged bool `json:"unchanged,omitempty"`
 	// Plan is set for VerbSwitchover and VerbRecover.
 	Plan *Plan `json:"plan,omitempty"`
@@ -125,7 +125,7 @@ type Done struct {
 	Tested []NotifyTarget `json:"tested,omitempty"`
 	// Logs is set for VerbAppLog, if the application has a container.
 	Logs []ContainerLog `json:"logs,omitempty"`
-	// Backup is set for VerbBackup, unless the writer runs release 8.
+	// Backup is set for VerbBackup.
 	Backup *BackupRequest `json:"backup,omitempty"`
 	// Job is set for the verbs that begin one.
 	Job *Job `json:"job,omitempty"`

@@ -111,7 +111,6 @@ type MemberState struct {
 	CAs     []string `json:"cas,omitempty"`     // fingerprints of the CAs that it trusts
 	CA      string   `json:"ca,omitempty"`      // fingerprint of the CA that signed its certificate
 	Arbiter string   `json:"arbiter,omitempty"` // the arbiter that it knows of
-	Guests  bool     `json:"guests,omitempty"`  // Release 8 reads this, and admits the first guest only if all servers set it.
 }
 
 // ParseCAs reads the CAs that the voters agreed on. cross is the new CA's key, signed by the old CA, while

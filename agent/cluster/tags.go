@@ -33,7 +33,6 @@ const (
 	TagReplicaAge    = "l"  // api.CopyAge of a standby
 	TagTrust         = "k"  // Roster.Version
 	TagConfirms      = "q"  // ConfirmsOn or ConfirmsOff
-	TagBorrows       = "u"  // Release 8 reads this, and borrows the virtual IP only beside members that set it.
 	TagRelease       = "z"  // see Release
 	TagAbsence       = "g"  // its planned Absence
 	TagProcess       = "i"  // differs with each start of the agent
@@ -92,7 +91,6 @@ func (d *Directory) buildTags() map[string]string {
 	tags := map[string]string{
 		TagVersion:  d.Version,
 		TagRelease:  strconv.Itoa(Release),
-		TagBorrows:  "1",
 		TagPeerPort: strconv.Itoa(d.Config.Peer.Port),
 		TagRole:     string(d.Role()),
 		TagMachine:  d.MachineTag(),
@@ -138,7 +136,7 @@ func (d *Directory) buildTags() map[string]string {
 func (d *Directory) MachineTag() string { return strconv.FormatUint(d.Machine, 16) }
 
 // guestTags lists what a guest may say of itself.
-var guestTags = []string{TagVersion, TagRelease, TagBorrows, TagPeerPort, TagMachine, TagHealth, TagCatalog, TagCloudy, TagTrust, TagNotify, TagAbsence}
+var guestTags = []string{TagVersion, TagRelease, TagPeerPort, TagMachine, TagHealth, TagCatalog, TagCloudy, TagTrust, TagNotify, TagAbsence}
 
 // TrimTags reduces a guest's tags to guestTags and the role of a guest. It returns the tags of other members unchanged.
 func (d *Directory) TrimTags(node string, tags map[string]string) map[string]string {

@@ -91,7 +91,6 @@ func (a *Arbiter) verdict(now Time, r report) Verdict {
 	case lagLostInReboot && holderMayBeBooting && !a.holderAwaitsStorer(now):
 		v.Reason = ReasonAwaitsNewer
 		v.Countdown = max(time.Second, (a.termSince + a.timings.BlackoutWait() - now).Round(time.Second))
-		// Release 8 reads the time in this sentence.
 		v.Why = fmt.Sprintf("it has restarted since it was in sync; waiting %v for %s", v.Countdown, a.fact.Holder)
 	}
 	return v

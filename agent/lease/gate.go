@@ -183,11 +183,6 @@ func (g *Gate) onDuty(d Duty) (out []Action) {
 	if d.Epoch != previous.Epoch {
 		g.forgetConfirmers()
 	}
-	if d.Level > previous.Level { // an arbiter of release 8 has recorded only the members, so ask again for the others
-		for i, w := range g.awaited {
-			g.awaited[i].committed = w.committed && w.role == member
-		}
-	}
 	g.ruleInherited = g.ruleInherited && !d.Listed
 	switch {
 	case d.Until == Forever: // in a pause the master serves without a quorum

@@ -6,7 +6,6 @@ type (
 	Duty struct {
 		Node        string
 		Term, Epoch uint64
-		Level       int  // of the cluster, see [Tenure]
 		Until       Time // the end of its lease; 0 = it has none
 		FreshUntil  Time // from then on renewals are overdue, and a failover may be near
 		Runs        bool // its control plane may be running

@@ -428,7 +428,6 @@ func (h *Holder) Duty() Duty {
 	toldOfConfirmers := h.listedTerm == h.term && h.fact.isHeldBy(h.node, h.term)
 	return Duty{
 		Node:       h.node,
-		Level:      h.fact.Tenure.Level,
 		Term:       h.term,
 		Epoch:      h.fact.Epoch,
 		Until:      h.deadline,

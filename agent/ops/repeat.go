@@ -14,8 +14,7 @@ import (
 )
 
 // A request for what is the case already succeeds, and changes nothing. The host that was asked finds that out from
-// the arbiter's state: an arbiter or a master of release 8 refuses such a request, and its own copy of the state may
-// be behind.
+// the arbiter's state: its own copy of the state may be behind.
 
 // fulfilled reports whether the cluster is as a request wants it, and returns the answer for that case. It reports
 // false if the state cannot be read.
@@ -52,7 +51,7 @@ func (h *Handler) fulfilledAfterFailure(ctx context.Context, request api.Order) 
 			return api.Done{}, false
 		}
 		return h.fulfilledInView(ctx, request)
-	case request.Verb == api.VerbRemove: // A newer arbiter than release 8 answers this itself.
+	case request.Verb == api.VerbRemove:
 		return removedAlready(request.To, h.cluster.Term.Load()), !request.Force && h.isGone(request.To)
 	}
 	return h.fulfilled(ctx, request)

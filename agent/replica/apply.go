@@ -1,11 +1,13 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/replica/revlog"
 )
 
@@ -313,7 +315,7 @@ func (f *Follower) applyHeartbeat(ctx context.Context, fr *frame) error {
 		}
 		if fr.err != "" {
 			t.identityErr = "the master cannot read its identity: " + fr.err
-			t.identityReason = masterReason(fr.reason, fr.err)
+			t.identityReason = cmp.Or(fr.reason, lease.ReasonOther)
 		}
 	})
 	if fr.identity != "" {

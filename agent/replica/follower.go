@@ -299,8 +299,6 @@ func (f *Follower) commonParams() url.Values {
 		"term":        {strconv.FormatUint(f.cfg.Term(), 10)},
 		paramReasons:  {"1"},
 		paramAnswered: {"1"},
-		"more":        {"1"}, // Release 8 reads this.
-		"accepts_ids": {"1"}, // Release 8 reads this.
 	}
 }
 

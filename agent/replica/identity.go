@@ -84,7 +84,6 @@ func (f *Follower) fetchIdentity(ctx context.Context, query url.Values, entry *f
 	path := pathIdentity
 	if entry != nil {
 		path = pathFile
-		query.Set("checks_damage", "1") // Release 8 reads this.
 		query.Set("path", entry.Path)
 		query.Set("sha256", entry.SHA256)
 	}

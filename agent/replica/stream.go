@@ -28,8 +28,7 @@ type stream struct {
 	w              http.ResponseWriter
 	control        *http.ResponseController
 	term           uint64
-	sendsReasons   bool // the standby has asked for them; see paramReasons
-	sendsAnswered  bool // likewise, see paramAnswered
+	sendsAnswered  bool // the standby has asked for them; see paramAnswered
 	sentAnswered   int64
 	buf            []byte
 	forks          []revlog.Fork
@@ -63,7 +62,6 @@ func (s *Source) serveRows(w http.ResponseWriter, req *http.Request, after int64
 		sentCompact: -1,
 		lastCompact: -1,
 	}
-	st.sendsReasons = req.URL.Query().Has(paramReasons)
 	st.sendsAnswered = req.URL.Query().Has(paramAnswered)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	err := st.run(req.Context())
@@ -188,9 +186,7 @@ func (st *stream) sendBatch(ctx context.Context) (more bool, err error) {
 	heartbeat := &frame{kind: kindHeartbeat, head: batch.Head}
 	if digest, err := st.src.scanner.Digest(); err != nil {
 		heartbeat.err = truncate(err.Error(), maxText)
-		if st.sendsReasons {
-			heartbeat.reason = files.ReasonOf(err)
-		}
+		heartbeat.reason = files.ReasonOf(err)
 	} else {
 		heartbeat.identity = digest
 	}

@@ -54,7 +54,7 @@ type frame struct {
 	head      int64  // kindHeartbeat: the master's newest revision
 	identity  string // kindHeartbeat: digest of the identity, "" while it cannot be read
 	err       string // kindError: why the stream ends; kindHeartbeat: why the identity cannot be read
-	// reason is the code of err in a heartbeat. It is the last field, and is left out if empty; see paramReasons.
+	// reason is the code of err in a heartbeat. It is the last field, and is left out if empty.
 	reason lease.Reason
 }
 
@@ -253,7 +253,7 @@ func decodeFrame(buf []byte) (*frame, error) {
 		f.head = d.int()
 		f.identity = d.str(maxText)
 		f.err = d.str(maxText)
-		// The reason is optional: it is left out if empty, and release 8 never sends it.
+		// The reason is optional: it is left out if empty.
 		if len(d.rest) > 0 {
 			f.reason = lease.Reason(d.str(maxText))
 		}

@@ -28,7 +28,7 @@ func portOfMembers(addrs []string) int {
 }
 
 // withGossipPort adds the port to an invitation. It stands behind the armour, as in stored invitations and where
-// release 8 reads it: an invitation with an unknown field is refused.
+// the previous release reads it: an invitation with an unknown field is refused.
 func withGossipPort(invitation []byte, port int) []byte {
 	if port == config.DefaultGossipPort {
 		return invitation

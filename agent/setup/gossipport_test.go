@@ -43,7 +43,7 @@ func TestGossipPortOfNewCluster(t *testing.T) {
 	first.wantPort("a new cluster", 7945)
 	invitation := first.must("", "invite", "n2")
 	if b, _ := pem.Decode([]byte(invitation)); b == nil || strings.Contains(string(b.Bytes), "port\"") {
-		t.Errorf("release 8 would refuse this invitation:\n%s", invitation)
+		t.Errorf("the previous release would refuse this invitation:\n%s", invitation)
 	}
 	blank.must(invitation, "join", "-")
 	blank.wantPort("an invited host", 7945)

@@ -3,8 +3,6 @@ package status
 import (
 	"fmt"
 	"slices"
-	"strings"
-	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/lease"
@@ -20,25 +18,13 @@ func (in observations) countdown() (standby string, seconds int) {
 	}
 	var best lease.Verdict
 	for _, v := range f.Verdicts {
-		left := countdownOf(v)
 		isNewest := best.Node == "" || v.Revision > best.Revision
-		if left > 0 && v.Reason == lease.ReasonAwaitsNewer && isNewest {
+		if v.Countdown > 0 && v.Reason == lease.ReasonAwaitsNewer && isNewest {
 			best = v
-			seconds = int(left.Seconds())
+			seconds = int(v.Countdown.Seconds())
 		}
 	}
 	return best.Node, seconds
-}
-
-// countdownOf returns a verdict's Countdown. An arbiter of release 8 has it only in its sentence.
-func countdownOf(v lease.Verdict) time.Duration {
-	if v.Countdown > 0 {
-		return v.Countdown
-	}
-	_, rest, _ := strings.Cut(v.Why, "; waiting ")
-	word, _, _ := strings.Cut(rest, " ")
-	left, _ := time.ParseDuration(word) // 0 for any other sentence
-	return left
 }
 
 // whenLeaseEnds tells how long the arbiter still waits for a silent master. A backoff makes that several leases.

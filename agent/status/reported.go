@@ -33,21 +33,6 @@ func (s Summary) problemsForGuest() []api.Problem {
 	return shown
 }
 
-// problems returns what a member reports. A member of release 8 sends a guest no Problems, but some under other keys.
-func (s Summary) problems() []api.Problem {
-	if s.Problems != nil {
-		return s.Problems
-	}
-	all := slices.Clone(s.Apps)
-	if s.Update != nil {
-		all = append(all, *s.Update)
-	}
-	if s.Backup != nil {
-		all = append(all, s.Backup.Problems...)
-	}
-	return all
-}
-
 // jobRuns reports whether a member leads a deployment or an update.
 func (in observations) jobRuns() bool {
 	return slices.ContainsFunc(in.answered(), func(node string) bool { return in.answers[node].Leads })
@@ -66,7 +51,7 @@ func (in observations) reportedProblems() []api.Problem {
 			continue
 		}
 		limit := len(out) + maxProblems
-		for _, p := range in.answers[node].problems() {
+		for _, p := range in.answers[node].Problems {
 			// Only the master is heard on services, and each of them may have a problem.
 			if (len(out) < limit || p.FromReconciler()) && in.shows(node, p, out) {
 				out = append(out, attributed(node, p))
@@ -98,9 +83,8 @@ func (in observations) shows(node string, p api.Problem, listed []api.Problem) b
 	return !p.FromReconciler() || node == in.view.Holder
 }
 
-// namesSender has the codes whose sentence names the reporting member, although Values.Node may be empty. Release 8
-// leaves it empty for all of them.
-var namesSender = []api.Code{api.CodeDeployHalf, api.CodeUndoHalf, api.CodeDomains, api.CodeNotifyFailed, api.CodeNotifyUnstored}
+// namesSender has the codes whose sentence names the reporting member, although Values.Node is empty.
+var namesSender = []api.Code{api.CodeDeployHalf, api.CodeUndoHalf}
 
 // attributed names the member that a problem comes from. One member's word never makes the cluster critical.
 func attributed(node string, p api.Problem) api.Problem {

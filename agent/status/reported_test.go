@@ -46,29 +46,9 @@ func TestReportedProblems(t *testing.T) {
 	}
 }
 
-// TestProblemsOfRelease8ForGuest: release 8 sends a guest no list of problems, and repeats some under other keys.
-func TestProblemsOfRelease8ForGuest(t *testing.T) {
-	const answer = `{"problems": null, "apps": [{"code": "app-down", "what": "git is down"}],
-		"update": {"code": "` + string(api.CodeUpdateHalf) + `", "values": {"node": "n2"}, "what": "the update of n2 is not finished"},
-		"backup": {"problems": [{"values": {"node": "n2"}, "what": "n2 has no backup"}]}}`
-	var s Summary
-	if err := json.Unmarshal([]byte(answer), &s); err != nil {
-		t.Fatal(err)
-	}
-	in := healthy()
-	in.answers = map[string]Summary{"n2": sanitizeSummary("n2", s)}
-	var got []string
-	for _, p := range in.reportedProblems() {
-		got = append(got, p.What)
-	}
-	if want := []string{"git is down", "the update of n2 is not finished", "n2 has no backup"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
 func TestMemberIsNamedOnce(t *testing.T) {
-	for _, code := range []api.Code{api.CodeDeployHalf, api.CodeUndoHalf, api.CodeDomains, api.CodeNotifyFailed, api.CodeNotifyUnstored} {
-		sent := api.Problem{Code: code, What: "m4 has a fault", Do: "mend it"}
+	for code, node := range map[api.Code]string{api.CodeDeployHalf: "", api.CodeUndoHalf: "", api.CodeDomains: "m4"} {
+		sent := api.Problem{Code: code, Values: api.Values{Node: node}, What: "m4 has a fault", Do: "mend it"}
 		if got := attributed("m4", sent); got.What != sent.What || got.Do != sent.Do {
 			t.Errorf("%s: %q, %q", code, got.What, got.Do)
 		}

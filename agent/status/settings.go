@@ -34,8 +34,8 @@ func (r *Reporter) alikeSettings() []config.Alike {
 	return slices.DeleteFunc(slices.Clone(cached.values), func(a config.Alike) bool { return a.Scope&roles == 0 })
 }
 
-// settingProblems adds a problem for each key that has to be alike, and is not. A host that does not tell a key, as
-// release 8 never does, is left out.
+// settingProblems adds a problem for each key that has to be alike, and is not. A host that does not tell a key is
+// left out.
 func (in observations) settingProblems(out *problemList) {
 	for _, k := range config.AlikeKeys {
 		hosts := map[string][]string{} // by value

@@ -16,7 +16,7 @@ func TestSettingsDiffer(t *testing.T) {
 	}{
 		"alike":           {services("all"), ""},
 		"different":       {services("annotated"), `"all" on n2; "annotated" on n1`},
-		"release 8":       {nil, ""},
+		"not told":        {nil, ""},
 		"a newer release": {[]config.Alike{{Key: "new", Value: "1"}}, ""},
 	} {
 		in := healthy()

@@ -60,9 +60,6 @@ type Summary struct {
 	Backup *api.BackupWriter `json:"backup,omitempty"`
 	// Problems has those of this agent and its features.
 	Problems []api.Problem `json:"problems"`
-	// Apps and Update are only read: release 8 sends them to a guest instead of Problems.
-	Apps   []api.Problem `json:"apps,omitempty"`
-	Update *api.Problem  `json:"update,omitempty"`
 	// AcceptsManual is this host's accept_manual_failover.
 	AcceptsManual bool `json:"accepts_manual,omitempty"`
 	// Settings has those that must be alike on several hosts. A guest neither gets nor sends them.

@@ -35,7 +35,7 @@ type StatusError struct {
 	Node, Path string
 	Status     int    // HTTP status
 	Message    string // the other side's, one line of at most 1 KiB
-	Code       string // the value of [CodeHeader]; release 8 sends none
+	Code       string // the value of [CodeHeader]
 }
 
 // CodeHeader has the kind of a refusal, an api.FailureCode.

@@ -17,8 +17,8 @@ type Candidacy struct {
 	Units   []UnitFiles `json:"units,omitempty"`
 	// K3s holds the settings that every k3s server of the cluster should have. The receiver chooses among them.
 	K3s map[string][]string `json:"k3s,omitempty"`
-	// Synchronous and PodFailover are not in Section, since release 8 reads them here. Only release 8 needs
-	// Synchronous, since its default is false.
+	// Synchronous and PodFailover are not in Section, since stored invitations have them here, and one with an
+	// unknown field is refused.
 	Synchronous bool `json:"synchronous,omitempty"`
 	PodFailover bool `json:"pod_failover,omitempty"`
 }

@@ -10,8 +10,7 @@ import (
 
 // The set of confirmers and the tenure are stored in State.InSync, encoded as names that no node can have. These names
 // are a stored format. They are no fields of their own because an agent halts at a command or a field that it does not
-// know, whereas it ignores a name that it does not know. As the arbiter it drops such names: release 8 thus empties the
-// lists of keepers and storers, and lowers the feature level.
+// know, whereas it ignores a name that it does not know. As the arbiter it drops such names.
 const (
 	setFormat       = "_set.%x.%d"      // ID, epoch
 	memberFormat    = "_confirms.%x.%s" // run, node

@@ -1,7 +1,6 @@
 package switchover
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -113,7 +112,6 @@ type targetRequest struct {
 	Term     uint64 `json:"term"`
 	Version  string `json:"version"`            // of the master's relevo
 	Identity string `json:"identity,omitempty"` // digest of its identity
-	Whole    string `json:"whole,omitempty"`    // release 8 sends the digest here, and that of only a part in Identity
 	Hardware string `json:"hardware,omitempty"` // address of the interface with the virtual IP
 	// Cards has all of the master's hardware addresses in the LAN: with cable and Wi-Fi in one network both answer.
 	Cards []string `json:"cards,omitempty"`
@@ -129,7 +127,7 @@ func (t *Target) handleChecks(ctx context.Context, from string, in targetRequest
 	pos := t.host.Follower.Position()
 	if in.Identity != "" {
 		var err error
-		if pos.IdentityDigest != cmp.Or(in.Whole, in.Identity) {
+		if pos.IdentityDigest != in.Identity {
 			err = fmt.Errorf("certificates, keys or tokens here are not those of %s", from)
 		}
 		add(api.Checked("identity", err, "the same files as on "+from,

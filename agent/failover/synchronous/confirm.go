@@ -24,33 +24,21 @@ import (
 // at the end of the stream: the master answers when it no longer waits for this standby, or after leaveLimit.
 const PathStore = "/v1/synchronous/store"
 
-// PathConfirm is the same call as release 8 has it. Its messages lack Stored.
-const PathConfirm = "/v1/synchronous/confirm"
-
 const (
 	messageSize = 24
 	withdrawn   = -1
 	maxMessages = peer.MaxBody/messageSize - 1 // per call; the standby then opens a new one
 )
 
-// sizeAt returns the size of the messages at a path.
-func sizeAt(path string) int {
-	if path == PathConfirm {
-		return 16
-	}
-	return messageSize
-}
-
 // Register mounts the call.
 func (g *Guard) Register(mux *rpc.Mux) {
 	mux.Serve(PathStore, http.HandlerFunc(g.serveConfirm))
-	mux.Serve(PathConfirm, http.HandlerFunc(g.serveConfirm))
 }
 
 // serveConfirm reads the stream of one standby's confirmations, on the master, and gives each to [lease.Gate].
 // Only the newest call of a standby counts, and only while this host runs the term that the call names.
 func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
-	if r.ContentLength == 0 { // see choosePath
+	if r.ContentLength == 0 { // Release 9 reads this answer: its standby first asks without a body whether the path exists.
 		return
 	}
 	from := peer.NodeOf(r)
@@ -81,7 +69,7 @@ func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
 	}
 	message := make([]byte, messageSize)
 	for {
-		_, err := io.ReadFull(r.Body, message[:sizeAt(r.URL.Path)])
+		_, err := io.ReadFull(r.Body, message)
 		if err == io.EOF {
 			return
 		}
@@ -165,12 +153,8 @@ func (g *Guard) confirmTo(ctx context.Context, master string, term uint64) error
 	defer g.update(func() { g.confirming = false })
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	path, err := g.choosePath(ctx, master)
-	if err != nil {
-		return err
-	}
 	body, bodyWriter := io.Pipe()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("%s?term=%d&machine=%d", path, term, g.cluster.Machine), body)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, fmt.Sprintf("%s?term=%d&machine=%d", PathStore, term, g.cluster.Machine), body)
 	if err != nil {
 		return err
 	}
@@ -195,30 +179,10 @@ func (g *Guard) confirmTo(ctx context.Context, master string, term uint64) error
 		cancel()
 		bodyWriter.CloseWithError(ctx.Err())
 	}()
-	g.sendConfirmations(ctx, bodyWriter, term, sizeAt(path))
+	g.sendConfirmations(ctx, bodyWriter, term)
 	bodyWriter.CloseWithError(ctx.Err())
 	<-watched
 	return <-answered
-}
-
-// choosePath finds out whether master knows PathStore. It asks without a body: a server that does not know a path reads
-// the body before it says so, and that of a stream would not end.
-func (g *Guard) choosePath(ctx context.Context, master string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, g.cluster.Patience())
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, PathStore, nil)
-	if err != nil {
-		return "", err
-	}
-	resp, err := g.cluster.Port.Do(master, req)
-	if err != nil {
-		return "", err
-	}
-	resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
-		return PathConfirm, nil
-	}
-	return PathStore, nil
 }
 
 // awaitOtherTerm returns when the agreed term is not term, or ctx ends.
@@ -237,7 +201,7 @@ func (g *Guard) awaitOtherTerm(ctx context.Context, term uint64) {
 
 // sendConfirmations writes a message to w whenever the replica has advanced in term. It returns after maxMessages, after
 // a failed write, or after the message that withdraws this standby.
-func (g *Guard) sendConfirmations(ctx context.Context, w io.Writer, term uint64, size int) {
+func (g *Guard) sendConfirmations(ctx context.Context, w io.Writer, term uint64) {
 	var last [messageSize]byte
 	for sent := 0; sent < maxMessages && ctx.Err() == nil; {
 		pos := g.host.Follower.Position()
@@ -254,7 +218,7 @@ func (g *Guard) sendConfirmations(ctx context.Context, w io.Writer, term uint64,
 		binary.BigEndian.PutUint64(message[8:], uint64(pos.Confirmed))
 		binary.BigEndian.PutUint64(message[16:], uint64(pos.Stored))
 		if message != last {
-			if _, err := w.Write(message[:size]); err != nil || !canConfirm {
+			if _, err := w.Write(message[:]); err != nil || !canConfirm {
 				return
 			}
 			last = message

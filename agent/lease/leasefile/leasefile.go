@@ -95,7 +95,7 @@ func Write(path string, l Lease) error {
 }
 
 // waitSuffix names an empty file beside the lease; see [AllowWait]. The lease file itself cannot get a new key, because
-// release 8 refuses unknown keys, as parse does.
+// the previous release refuses unknown keys, as parse does.
 const waitSuffix = ".waits"
 
 // AllowWait records whether the units may keep running after the lease in path has ended, while the kernel silences

@@ -108,7 +108,7 @@ func (r *Registrar) handleMemberState(context.Context, string, cluster.Empty) (c
 }
 
 func (r *Registrar) ownState() cluster.MemberState {
-	return cluster.MemberState{Version: r.cluster.Roster().Version, CAKeys: r.CAKeys(), CAs: r.cluster.Identity.Believes(), CA: r.cluster.Identity.IssuedBy(), Arbiter: r.cluster.Quorum.Leader(), Guests: true}
+	return cluster.MemberState{Version: r.cluster.Roster().Version, CAKeys: r.CAKeys(), CAs: r.cluster.Identity.Believes(), CA: r.cluster.Identity.IssuedBy(), Arbiter: r.cluster.Quorum.Leader()}
 }
 
 // MemberStates asks the given members for their states, if they are alive. silent holds the ones that

@@ -62,7 +62,7 @@ func (r *Registrar) OrderToken(ctx context.Context, o api.Order, d api.Done) (ap
 
 // revokeSpareTokens revokes the other tokens for replacing node, after a host has taken that name with the token used.
 // They were meant for the former host, and would let anybody replace the new one. This is no part of the admission in
-// Raft's state machine, since voters of release 8 have to arrive at the same state.
+// Raft's state machine, since voters of the previous release have to arrive at the same state.
 func (r *Registrar) revokeSpareTokens(ctx context.Context, node, used string) {
 	trust := r.cluster.Quorum.State().Trust
 	admitting, _ := trust.Token(used)

@@ -7,7 +7,7 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// The errors that an operator can correct. A standby of release 8 recognises the first two by their wording.
+// The errors that an operator can correct.
 var (
 	errOutside     = errors.New("it is not below the identity in this host's configuration")
 	errLinkOutside = errors.New("not part of the identity")

@@ -111,7 +111,7 @@ const (
 	maxWhy     = 300
 	maxAddrs   = 8 // entries
 	maxTXTs    = 64
-	maxTXTSum  = avahi.MaxTXTs // release 8 keeps as much
+	maxTXTSum  = avahi.MaxTXTs // the previous release keeps as much
 	maxEntries = 1000
 	maxList    = 384 << 10 // as sent; the peer port accepts 1 MiB
 )

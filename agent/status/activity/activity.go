@@ -46,7 +46,7 @@ type observations struct {
 // note is an event as one agent has seen it.
 type note struct {
 	api.Happening
-	// Alone marks a loss that the agent has noted without a quorum, and the return from it. Release 8 marks none.
+	// Alone marks a loss that the agent has noted without a quorum, and the return from it.
 	Alone bool `json:"alone,omitempty"`
 }
 

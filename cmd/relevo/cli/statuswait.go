@@ -76,7 +76,7 @@ func missingForSurvival(s api.Status) string {
 	switch {
 	case s.Removed != nil:
 		return s.Node + " is no longer a member"
-	case s.Survival == nil: // Release 8 does not tell.
+	case s.Survival == nil:
 		return "the agent of " + s.Node + " is of an older release: upgrade and restart it"
 	}
 	return s.Survival.Missing

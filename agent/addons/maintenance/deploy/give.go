@@ -68,7 +68,7 @@ func (p *Planner) keys(ctx context.Context, purpose string) (k api.K3sKeys, err 
 		}
 		tokens, err := server.Tokens("/")
 		return api.K3sKeys{AgentToken: tokens.Agents, Settings: server.Shared(), Names: server.All("tls-san"), KubeconfigMode: server.Get("write-kubeconfig-mode"),
-			Synchronous: c.Replica.Synchronous, PodFailover: c.PodFailover}, err
+			PodFailover: c.PodFailover}, err
 	default:
 		err = errors.New("the request is not understood")
 	}

@@ -53,8 +53,7 @@ type Facts struct {
 	Upgrading bool   `json:"upgrading,omitempty"` // its k3s was replaced, and that turn has not ended
 	NoApt     string `json:"no_apt,omitempty"`    // why it gets no packages
 	BacksUp   bool   `json:"backs_up,omitempty"`  // it has a directory for backups
-	Moves     bool   `json:"moves,omitempty"`     // always true. Release 8 reads this.
-	Spares    bool   `json:"spares,omitempty"`    // as the master, it drains no pod from its hostPath; release 8 does
+	Spares    bool   `json:"spares,omitempty"`    // always true. Release 9 reads this, and otherwise warns that a drain loses a hostPath.
 }
 
 // Board is a member.
@@ -156,18 +155,13 @@ func (c Cluster) begin(verb api.Verb, only string) (j *jobs.Builder, boards []Bo
 // addServices adds to each host of a plan what becomes of its protected services if it reboots. It warns of those
 // with a hostPath.
 func (c Cluster) addServices(j *jobs.Builder, boards []Board, spec api.UpdateSpec) {
-	// Any candidate may be the master by the time of the drain, also one of release 8.
-	old := slices.IndexFunc(c.Boards, func(b Board) bool { return !b.Spares && (b.Role == api.RoleMaster || b.Role == api.RoleStandby) })
 	for _, w := range c.Workloads {
 		for _, b := range boards {
 			if !w.Forecast.StartsEmpty || !slices.Contains(w.Hosts, b.Node) {
 				continue
 			}
-			fate := "stays with the data of its hostPath, and is down meanwhile: see " + api.ProtectCommand(w.Title)
-			if old >= 0 {
-				fate = "starts on another host without the data of its hostPath: upgrade relevo on " + c.Boards[old].Node + " first"
-			}
-			j.Warnings = append(j.Warnings, "if "+b.Node+" reboots, "+w.Title+" "+fate)
+			j.Warnings = append(j.Warnings, "if "+b.Node+" reboots, "+w.Title+
+				" stays with the data of its hostPath, and is down meanwhile: see "+api.ProtectCommand(w.Title))
 		}
 	}
 	for _, service := range c.Services {

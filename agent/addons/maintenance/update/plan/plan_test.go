@@ -103,15 +103,9 @@ func TestRebootWarnsOfServiceThatStartsEmpty(t *testing.T) {
 	}
 	for host, want := range map[string]int{"": 1, "a": 1, "b": 0} {
 		warnings := strings.Join(Reboots(c, api.UpdateSpec{}, host).Warnings, "\n")
-		if strings.Count(warnings, "nodered starts on another host") != want || strings.Contains(warnings, "wiki") {
+		if strings.Count(warnings, "nodered stays with the data") != want || strings.Contains(warnings, "wiki") {
 			t.Errorf("the reboot of %q has the warnings %q", host, warnings)
 		}
-	}
-	for i := range c.Boards {
-		c.Boards[i].Spares = true
-	}
-	if warnings := strings.Join(Reboots(c, api.UpdateSpec{}, "a").Warnings, "\n"); !strings.Contains(warnings, "nodered stays with the data") {
-		t.Errorf("with upgraded candidates the warnings are %q", warnings)
 	}
 }
 

@@ -93,7 +93,6 @@ func (t *task) facts(ctx context.Context) plan.Facts {
 		Machine:   health.Machine(),
 		Kubeadm:   t.Config.Candidate != nil && t.Config.Candidate.ControlPlane.Kind == config.KindKubeadm,
 		Upgrading: marker.OldK3s != "",
-		Moves:     true,
 		Spares:    true,
 		BacksUp:   t.Config.Backup.Folder != "",
 	}
