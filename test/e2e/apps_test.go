@@ -115,7 +115,7 @@ func TestApps(t *testing.T) {
 			_, err := n4.Script(ctx, "relevo status | grep 'the application notes does not run'")
 			return err
 		}))
-		n4.types(t, "app restore notes --dry-run", 0, "--copy takes one of these", good)
+		n4.types(t, "app restore notes --dry-run", 0, "the command takes it with --copy", good)
 		n4.types(t, "app restore notes -y --copy "+good, 0, "runs on n2")
 		guest.reads(t, "third", "third")
 		n4.types(t, "app move notes -y", 0, "runs on n3")

@@ -166,7 +166,11 @@ func showWritten(p *cli.Printer, w job.Written) {
 	if w.Encrypted {
 		how = "encrypted"
 	}
-	p.Text("Wrote %s: %s, %s, revision %d. Every sum was read back.", w.File, cli.Size(float64(w.Size())), how, w.Revision)
+	size := cli.Size(float64(w.Size()))
+	if w.DataBytes > 0 {
+		size += " with the data of services"
+	}
+	p.Text("Wrote %s: %s, %s, revision %d. Every sum was read back.", w.File, size, how, w.Revision)
 	if w.Checked != nil {
 		showStart(p, *w.Checked)
 	}
@@ -283,7 +287,7 @@ func showBackups(p *cli.Printer, all api.Backups, args []string) {
 // showData tells of which applications a backup has the data.
 func showData(p *cli.Printer, b api.Backup) {
 	if len(b.WithData) > 0 {
-		p.Text("The data of %s lies beside it, in a file each: %s of the whole.", api.AppPaths(b.WithData), cli.Size(float64(b.DataBytes)))
+		p.Text("The data of %s lies beside it, in a file for each service (%s).", api.AppPaths(b.WithData), cli.Size(float64(b.DataBytes)))
 	}
 	if b.Lacks != "" {
 		p.Line(cli.Span{Colour: cli.Yellow, Text: "Note: "}, cli.Span{Text: b.Lacks})

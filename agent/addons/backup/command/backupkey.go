@@ -197,6 +197,6 @@ func noteStored(ctx context.Context, a *cli.App, d setup.Dialogue, node string, 
 		return false, cli.AsRoot(err)
 	}
 	d.Say("That is the key. Backups on a disk that others can read are encrypted to it.\n" +
-		"Earlier ones that are not encrypted stay readable until they are pruned, or you delete them.")
+		"If earlier ones are not encrypted, they stay readable until they are pruned, or you delete them.")
 	return true, nil
 }

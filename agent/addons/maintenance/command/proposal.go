@@ -42,7 +42,7 @@ func (p *Proposal) Agreed(cmd *cobra.Command, loses bool) error {
 	d := p.Dialogue(cmd)
 	ask, question := d.Agreed, "Go ahead"
 	if loses {
-		ask, question = d.Insisted, "Go ahead, and lose that"
+		ask, question = d.Insisted, "Go ahead, and accept that loss"
 	}
 	if yes, err := ask(question); err != nil || !yes {
 		return cmp.Or(err, errors.New("nothing was changed: run the command again to see the plan, or with --help for other choices"))

@@ -39,7 +39,8 @@ func (c *Controller) AcceptLosses(ctx context.Context) (api.Done, error) {
 		return api.Done{Text: "nothing has started from a copy" + reminder, Unchanged: true}, failures
 	}
 	if len(accepted) == 0 {
-		return api.Done{Text: "no loss is left to accept", Unchanged: true}, failures
+		const text = "no service has started from a copy; for one that lacks its hostPath, type `sudo relevo workloads accept-loss NAME`"
+		return api.Done{Text: text, Unchanged: true}, failures
 	}
 	slices.Sort(accepted)
 	report := "kept the present data of " + strings.Join(accepted, ", ") + "; what their former hosts put aside stays there until you delete it" + reminder

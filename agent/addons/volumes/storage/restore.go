@@ -122,7 +122,7 @@ func (d *Draft) planFromCopy(ctx context.Context) error {
 		}
 		if name == "" && len(points) > 1 && Usable(d.Hosts, d.Record.Primary.Host) { // Damage or a loss is then the likely reason.
 			d.warnOfLostWrites(points)
-			d.Warn("if the data was damaged before this copy was made, choose an older one: " + advice)
+			d.Warn("if the data was damaged before this copy was made, choose an older one from the list; the command takes it with --copy")
 		}
 		d.planRestorePoint(chosen)
 		d.warnOfClaimAges(chosen.At, points)
