@@ -38,11 +38,6 @@ func (j *Builder) Seal() api.Job {
 	fmt.Fprintln(h, j.Verb, j.Version, j.From, j.VIP, j.PodNetwork, j.ServiceNetwork)
 	for _, b := range j.Boards {
 		fmt.Fprintln(h, b.Node, b.Role, b.Goes, b.Files)
-		for _, service := range b.Services {
-			if service.Why != "" { // It is down meanwhile. One that moves, or has no forecast, may come and go.
-				fmt.Fprintln(h, service.Name)
-			}
-		}
 	}
 	for _, s := range j.Steps {
 		fmt.Fprintln(h, s.Node, s.Name)

@@ -70,15 +70,22 @@ func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time
 		listed, _ := p.workloads.List(ctx)                               // Without a master the list is empty.
 		c.Workloads = listed.Workloads
 	}
+	var promises plan.Promises
+	if o.Digest, promises = plan.CutPromises(o.Digest); len(promises) > 0 && !o.DryRun {
+		forecasts, _ := p.storage.Departures(ctx, strings.ToLower(o.To)) // Without an answer no promise is known to be broken.
+		if err := promises.Check(forecasts); err != nil {
+			return d, err
+		}
+	}
 	switch spec := *cmp.Or(o.Update, &api.UpdateSpec{}); o.Verb {
 	case api.VerbReboot:
-		return p.jobs.Submit(ctx, o, d, plan.Reboots(c, spec, o.To))
+		return p.jobs.Submit(ctx, o, d, plan.WithPromises(plan.Reboots(c, spec, o.To)))
 	case api.VerbUpgrade:
 		wanted := *cmp.Or(o.Deploy, &api.DeploySpec{})
 		to, why := p.findRelease(ctx, c, wanted)
 		return p.jobs.Submit(ctx, o, d, plan.Upgrade(c, spec, wanted.K3sSource, to, why))
 	default:
-		job := plan.Update(c, spec, until)
+		job := plan.WithPromises(plan.Update(c, spec, until))
 		if busy != nil { // a person only looks
 			job.Obstacles = []string{"a job runs, so this is changing: `relevo update status` shows how far it is"}
 		}

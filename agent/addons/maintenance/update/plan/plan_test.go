@@ -109,19 +109,22 @@ func TestRebootWarnsOfServiceThatStartsEmpty(t *testing.T) {
 	}
 }
 
-func TestDigestTellsWhetherAServiceStaysUp(t *testing.T) {
-	digest := func(service api.Departure) string {
-		c := shelf(nil)
-		c.Services = []api.Departure{service}
-		return Reboots(c, api.UpdateSpec{}, "b").Digest
+// TestConfirmedPlanKeepsItsPromises: a confirmed order plans without forecasts, and fails only for a service that was to move.
+func TestConfirmedPlanKeepsItsPromises(t *testing.T) {
+	c := shelf(nil)
+	confirmed := Reboots(c, api.UpdateSpec{}, "b")
+	pinned := api.Departure{Name: "zigbee", From: "b", Why: "c lacks its stick"}
+	c.Services = []api.Departure{{Name: "wiki", From: "b", To: "c"}, pinned, {Name: "slow", From: "b"}}
+	hash, promises := CutPromises(WithPromises(Reboots(c, api.UpdateSpec{}, "b")).Digest)
+	if hash != confirmed.Digest {
+		t.Errorf("the plan has the digest %s, and its order %s", hash, confirmed.Digest)
 	}
-	moves := digest(api.Departure{Name: "wiki", From: "b", To: "c"})
-	if moves == digest(api.Departure{Name: "wiki", From: "b", Why: "c is off"}) {
-		t.Error("a plan in which the service moves confirms one in which it is down")
+	if err := promises.Check([]api.Departure{pinned, {Name: "wiki", From: "b", Why: "c is off"}}); err == nil || !strings.Contains(err.Error(), "wiki") {
+		t.Errorf("a service that was to move would be down, and the order gets %v", err)
 	}
-	for _, harmless := range []api.Departure{{Name: "wiki", From: "b", To: "d"}, {Name: "wiki", From: "b"}, {Name: "wiki", From: "c", To: "d"}} {
-		if moves != digest(harmless) {
-			t.Errorf("%+v withdraws the plan", harmless)
+	for _, harmless := range []api.Departure{pinned, {Name: "wiki", From: "b", To: "d"}, {Name: "wiki", From: "b"}, {Name: "slow", From: "b", Why: "c is off"}} {
+		if err := promises.Check([]api.Departure{harmless}); err != nil {
+			t.Errorf("%+v withdraws the plan: %v", harmless, err)
 		}
 	}
 }
