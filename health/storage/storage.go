@@ -86,33 +86,34 @@ const maxMountDepth = 64
 // Find returns the file system on which the path target lies, or the zero Mount. It goes from mount to mount as
 // the kernel does, since a mount that came later may hide one below it.
 func (t Table) Find(target string) Mount {
-	way := t.wayTo(target)
-	if len(way) == 0 {
+	var top *mountinfo.Info
+	t.walk(target, func(m *mountinfo.Info) { top = m })
+	if top == nil {
 		return Mount{}
 	}
-	return mountOf(way[len(way)-1])
+	return mountOf(top)
 }
 
 // Stack returns the mounts that lie on each other at a point, the lowest first.
 func (t Table) Stack(point string) (stack []Mount) {
-	for _, m := range t.wayTo(point) {
+	t.walk(point, func(m *mountinfo.Info) {
 		if m.Mountpoint == point {
 			stack = append(stack, mountOf(m))
 		}
-	}
+	})
 	return stack
 }
 
-// wayTo returns the mounts that the path target enters, beginning with the root.
-func (t Table) wayTo(target string) (way []*mountinfo.Info) {
+// walk visits the mounts that the path target enters, beginning with the root. It allocates nothing, since each round of
+// the health checks calls it.
+func (t Table) walk(target string, visit func(*mountinfo.Info)) {
 	root := slices.IndexFunc(t, func(m *mountinfo.Info) bool { return m.Mountpoint == "/" })
 	if root < 0 {
-		return nil
+		return
 	}
-	for m := t[root]; m != nil && len(way) <= maxMountDepth; m = t.nextMount(m, target) {
-		way = append(way, m)
+	for m, depth := t[root], 0; m != nil && depth <= maxMountDepth; m, depth = t.nextMount(m, target), depth+1 {
+		visit(m)
 	}
-	return way
 }
 
 func mountOf(m *mountinfo.Info) Mount {
