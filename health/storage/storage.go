@@ -111,8 +111,10 @@ func (t Table) walk(target string, visit func(*mountinfo.Info)) {
 	if root < 0 {
 		return
 	}
-	for m, depth := t[root], 0; m != nil && depth <= maxMountDepth; m, depth = t.nextMount(m, target), depth+1 {
+	m := t[root]
+	for depth := 0; m != nil && depth <= maxMountDepth; depth++ {
 		visit(m)
+		m = t.nextMount(m, target)
 	}
 }
 
