@@ -66,7 +66,9 @@ func TestReadAheadFillsTheCache(t *testing.T) {
 		t.Skip("/var/tmp keeps its files in memory")
 	}
 	ReadAhead(t.Context(), []string{f.Name()}, size)
-	if n := cached(); n != size {
+	// A disk may finish its reads in any order, and mincore counts no page that is still on its way. A request that is cut
+	// short leaves out most of each step.
+	if n := cached(); n < size*9/10 {
 		t.Errorf("%d of %d bytes are in the cache", n, size)
 	}
 }
