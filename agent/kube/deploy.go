@@ -17,8 +17,13 @@ func (c *Client) DeleteNode(ctx context.Context, name string) error {
 }
 
 // CreateNode creates a Node for a kubelet to take over, unless it is there. It fails while a former one is being deleted.
-func (c *Client) CreateNode(ctx context.Context, name string) error {
-	err := c.Create(ctx, nodesPath, map[string]any{"metadata": map[string]any{"name": name}}, nil)
+func (c *Client) CreateNode(ctx context.Context, name string, labels map[string]string) error {
+	// A new kubelet may compare its pods with this before it has reported its own capacity, and ends those that do not fit.
+	room := map[string]string{"pods": "1k", "cpu": "1k", "memory": "1Pi", "ephemeral-storage": "1Pi"}
+	err := c.Create(ctx, nodesPath, map[string]any{
+		"metadata": map[string]any{"name": name, "labels": labels},
+		"status":   map[string]any{"capacity": room, "allocatable": room},
+	}, nil)
 	if !IsAlreadyExists(err) {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage/podspec"
@@ -24,23 +25,27 @@ type Client interface {
 	NodeList(ctx context.Context) ([]kube.Node, error)
 }
 
-// HoldOn holds all pods that have their data on a Node, and reports whether there are any.
-func HoldOn(ctx context.Context, client Client, node string) (found bool, failures error) {
+// HoldOn holds all pods that have their data on a Node, and reports whether there are any. labels has those of the Node
+// that they ask for: a kubelet ends a pod that does not suit its Node, and the successor would start empty.
+func HoldOn(ctx context.Context, client Client, name string) (found bool, labels map[string]string, failures error) {
 	pods, err := list(ctx, client, nil, Pod.keepsData)
 	if err != nil {
-		return false, err
+		return false, nil, err
 	}
 	nodes, err := client.NodeList(ctx)
 	if err != nil {
-		return false, err
+		return false, nil, err
 	}
+	node := nodeNamed(nodes, name)
+	labels = map[string]string{}
 	for _, pod := range pods {
-		if pod.node() == node {
+		if pod.node() == name {
 			found = true
-			failures = errors.Join(failures, extendTolerations(ctx, client, pod), hold(ctx, client, pod, nodeNamed(nodes, node).Machine))
+			maps.Copy(labels, pod.requiredLabels(node))
+			failures = errors.Join(failures, extendTolerations(ctx, client, pod), hold(ctx, client, pod, node.Machine))
 		}
 	}
-	return found, failures
+	return found, labels, failures
 }
 
 // followHosts holds the pods of silent hosts that are given up, and resumes those whose own host is back.

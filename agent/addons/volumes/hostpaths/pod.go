@@ -26,6 +26,13 @@ type Pod struct {
 	Spec struct {
 		NodeSelector map[string]string
 		Tolerations  []map[string]any // in full, since a patch replaces the list
+		Affinity     struct {
+			NodeAffinity struct {
+				Required struct {
+					NodeSelectorTerms []struct{ MatchExpressions []struct{ Key string } }
+				} `json:"requiredDuringSchedulingIgnoredDuringExecution"`
+			}
+		}
 	}
 
 	template podspec.Template
@@ -44,6 +51,19 @@ func PodPath(namespace, name string) string {
 func (p Pod) path() string { return PodPath(p.Metadata.Namespace, p.Metadata.Name) }
 
 func (p Pod) node() string { return p.template.Spec.NodeName }
+
+// requiredLabels returns the labels of a Node on which the pod's place there depends.
+func (p Pod) requiredLabels(node kube.Node) map[string]string {
+	keys := slices.Collect(maps.Keys(p.Spec.NodeSelector))
+	for _, term := range p.Spec.Affinity.NodeAffinity.Required.NodeSelectorTerms {
+		for _, expression := range term.MatchExpressions {
+			keys = append(keys, expression.Key)
+		}
+	}
+	labels := maps.Clone(node.Labels)
+	maps.DeleteFunc(labels, func(key, _ string) bool { return !slices.Contains(keys, key) })
+	return labels
+}
 
 // isLoose reports whether a pod keeps data on its host, and its successor could start on another.
 func (p Pod) isLoose(volumes map[string]claims.Volume) bool {

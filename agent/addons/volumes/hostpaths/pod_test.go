@@ -88,3 +88,15 @@ func TestHoldFollowsTheHost(t *testing.T) {
 		}
 	}
 }
+
+func TestRequiredLabels(t *testing.T) {
+	pod, err := decodePod([]byte(`{"spec": {"nodeSelector": {"disk": "ssd"}, "affinity": {"nodeAffinity": {
+		"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [{"matchExpressions": [{"key": "room"}, {"key": "absent"}]}]}}}}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	node := kube.Node{Labels: map[string]string{"disk": "ssd", "room": "shed", "other": "x"}}
+	if got := fmt.Sprint(pod.requiredLabels(node)); got != "map[disk:ssd room:shed]" || len(node.Labels) != 3 {
+		t.Errorf("it requires %s of %v", got, node.Labels)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -199,6 +200,7 @@ const kubeletTimeout = 30 * time.Second
 func (t *task) reclaimNode(ctx context.Context) error {
 	var first string
 	var since time.Time
+	labels := map[string]string{}
 	err := t.withAPI(ctx, func(c *kube.Client) error {
 		renewed, err := c.NodeRenewed(ctx, t.Name)
 		if err != nil {
@@ -213,9 +215,11 @@ func (t *task) reclaimNode(ctx context.Context) error {
 		case time.Since(since) < kubeletTimeout:
 			return errors.New("making sure that no other host runs as this Node")
 		}
-		if _, err := hostpaths.HoldOn(ctx, c, t.Name); err != nil {
+		_, required, err := hostpaths.HoldOn(ctx, c, t.Name)
+		if err != nil {
 			return err
 		}
+		maps.Copy(labels, required) // A second try may find the Node gone.
 		return c.DeleteNode(ctx, t.Name)
 	})
 	if err != nil {
@@ -223,10 +227,10 @@ func (t *task) reclaimNode(ctx context.Context) error {
 	}
 	// Kubernetes soon deletes the pods of a Node that is gone, and the successors of those that wait would start empty.
 	return t.withAPI(ctx, func(c *kube.Client) error {
-		if waiting, err := hostpaths.HoldOn(ctx, c, t.Name); err != nil || !waiting {
+		if waiting, _, err := hostpaths.HoldOn(ctx, c, t.Name); err != nil || !waiting {
 			return err
 		}
-		return c.CreateNode(ctx, t.Name)
+		return c.CreateNode(ctx, t.Name, labels)
 	})
 }
 
