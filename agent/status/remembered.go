@@ -149,6 +149,9 @@ func (in observations) rememberedProblems() (problems []api.Problem) {
 			if in.shows(m.Node, p, problems) {
 				p = attributed(m.Node, p)
 				p.Do = fmt.Sprintf("bring %[1]s back; then: %[2]s. If %[1]s is gone for good, its removal ends this", m.Node, p.Do)
+				if p.Code == api.CodeBackupKey { // That cannot wait, and a removal would only end the warning.
+					p.Do = "type `sudo relevo backup key` on a candidate now, and keep the key away from the cluster; confirm it when " + m.Node + " is back"
+				}
 				problems = append(problems, p)
 			}
 		}

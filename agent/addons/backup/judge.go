@@ -94,7 +94,7 @@ func (r record) whyKeyIsNeeded() string {
 		return "until then they are not encrypted, and every user can read the cluster's keys in " + filepath.Dir(r.Backups[0].File)
 	}
 	if i := slices.IndexFunc(r.Backups, func(b api.Backup) bool { return b.Key != "" }); i >= 0 && r.Backups[i].Key != r.StoredKey {
-		return "they are encrypted, and cannot be opened if that host and the candidates are lost; `sudo relevo backup key` on a candidate prints the key too"
+		return "they are encrypted, and cannot be opened if that host and the candidates are lost"
 	}
 	return ""
 }

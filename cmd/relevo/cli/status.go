@@ -358,6 +358,8 @@ func BackupSchedule(w api.BackupWriter) string {
 		return "writes none into " + w.Folder + " while it is out of service"
 	case w.Running:
 		return "writes one into " + w.Folder + " at the moment"
+	case w.Folder == "":
+		return "writes them on request"
 	case w.Every == 0:
 		return "writes into " + w.Folder + " on request"
 	}

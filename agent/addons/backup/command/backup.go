@@ -26,7 +26,7 @@ import (
 func NewBackupCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup [FOLDER]",
-		Short: "Create, list, verify and open backups",
+		Short: "Create, list, check and open backups",
 		Long: "Write a backup of the cluster into FOLDER (default: backup.folder), on any\n" +
 			"member. It is one file with the datastore, the keys and the settings, taken from a standby\n" +
 			"if there is one, and a file with the data of each application and protected service.\n" +

@@ -32,9 +32,9 @@ func newBackupKeyCommand(a *cli.App, keyFile string) *cobra.Command {
 		Use:   "key",
 		Short: "Print the key for backups on FAT, or confirm that you have stored it",
 		Long: "Print the private key to which this host encrypts backups on a disk that others can read, such\n" +
-			"as FAT and exFAT. The first use generates it. Every candidate gets it, and prints the keys of\n" +
-			"the other hosts too. Store them away from the cluster: without them those backups cannot be\n" +
-			"opened once this host and the candidates are lost.\n\n" +
+			"as FAT and exFAT. The first use on the host that writes them generates it. Every candidate\n" +
+			"gets it, and prints it too. Store the keys away from the cluster: without them those\n" +
+			"backups cannot be opened once this host and the candidates are lost.\n\n" +
 			"`relevo status` asks for that until you show your copy, at the terminal or with --confirm. Only\n" +
 			"then are nightly backups encrypted on a disk that has had unencrypted ones. A file on a disk of\n" +
 			"this host is no such copy.",
@@ -55,7 +55,7 @@ func newBackupKeyCommand(a *cli.App, keyFile string) *cobra.Command {
 		}
 		key, err := job.ReadKey(keyFile)
 		if errors.Is(err, fs.ErrNotExist) {
-			return cli.Result{}, errors.New("this host has generated no key: type this on the host that writes the backups, after `sudo relevo backup key` there")
+			return cli.Result{}, errors.New("this host has generated no key: confirm it on the host that writes the backups; if that is off, keep your copy until it is back")
 		}
 		if err != nil {
 			return cli.Result{}, cli.AsRoot(err)
@@ -107,12 +107,21 @@ func hasKey(keys []archive.Key, key *age.X25519Identity) bool {
 	})
 }
 
-// showKey hands this host's keys over. It generates one, unless this host only keeps those of others: an owner who asks a
-// candidate must get the key of the backups, and not a new one that opens nothing.
+// showKey hands this host's keys over. It generates one unless the backups are other hosts': the owner must get the key
+// of the backups, and not a new one that opens nothing.
 func showKey(ctx context.Context, a *cli.App, d setup.Dialogue, node, keyFile string) (cli.Result, error) {
 	_, readErr := job.ReadKey(keyFile)
-	if held := job.HeldKeys(keyFile); errors.Is(readErr, fs.ErrNotExist) && len(held) > 0 && !writesBackups(ctx, a, node) {
-		return showKeysOfOthers(a, d, held)
+	if errors.Is(readErr, fs.ErrNotExist) {
+		writers := backupWriters(ctx, a)
+		switch held := job.HeldKeys(keyFile); {
+		case slices.Contains(writers, node):
+		case len(held) > 0:
+			return showKeysOfOthers(a, d, held)
+		case len(writers) > 0:
+			return cli.Result{}, fmt.Errorf("this host writes no backups, and has no key for those of %s: type this there; while that is off, on a candidate",
+				strings.Join(writers, ", "))
+		}
+		d.Say("This key is new: it opens only backups that this host writes from now on.")
 	}
 	key, err := job.MakeKey(keyFile)
 	if err != nil {
@@ -125,15 +134,21 @@ func showKey(ctx context.Context, a *cli.App, d setup.Dialogue, node, keyFile st
 	return result, setup.Unfinished(err, "the key is not confirmed. "+storeAdvice)
 }
 
-// writesBackups reports whether this host, node, has a directory for backups or has written one.
-func writesBackups(ctx context.Context, a *cli.App, node string) bool {
+// backupWriters returns the hosts that have a directory for backups, or have written one.
+func backupWriters(ctx context.Context, a *cli.App) (nodes []string) {
 	agent, err := a.Client()
 	if err != nil {
-		return false
+		return nil
 	}
 	defer agent.Close()
-	all, _ := agent.Backups(ctx) // Without an agent it writes none.
-	return slices.ContainsFunc(all.Writers, func(w api.BackupWriter) bool { return w.Node == node })
+	all, _ := agent.Backups(ctx) // Without an agent none is known.
+	for _, w := range all.Writers {
+		nodes = append(nodes, w.Node)
+	}
+	if all.Missing != nil {
+		nodes = api.AddDistinct(nodes, all.Missing.Node)
+	}
+	return nodes
 }
 
 func showKeysOfOthers(a *cli.App, d setup.Dialogue, held job.Keyring) (result cli.Result, err error) {

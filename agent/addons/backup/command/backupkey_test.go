@@ -85,6 +85,29 @@ func TestBackupKeyIsRepeatable(t *testing.T) {
 	twice("--confirm", "-")
 }
 
+// TestNoKeyForTheBackupsOfAnotherHost: the owner would store a key that opens nothing.
+func TestNoKeyForTheBackupsOfAnotherHost(t *testing.T) {
+	n1 := api.BackupWriter{Node: "n1"}
+	for name, c := range map[string]struct {
+		backups api.Backups
+		refused bool
+	}{
+		"n1 writes them": {api.Backups{Writers: []api.BackupWriter{n1}}, true},
+		"n1 is off":      {api.Backups{Missing: &n1}, true},
+		"nobody does":    {api.Backups{}, false},
+		"n3 does too":    {api.Backups{Writers: []api.BackupWriter{n1, {Node: "n3"}}}, false},
+	} {
+		list := server.Answer(api.PathBackups, func(context.Context) (api.Backups, error) { return c.backups, nil })
+		socket := apitest.Serve(t, server.Config{Source: clitest.Echo{}, Questions: []server.Question{list}})
+		keyFile := keyDir(t) + "/backup.key"
+		_, err := showKey(t.Context(), &cli.App{Socket: socket, Stdout: io.Discard}, setup.Dialogue{Out: io.Discard}, "n3", keyFile)
+		_, noKey := os.Stat(keyFile)
+		if (err != nil && strings.Contains(err.Error(), "those of n1")) != c.refused || (noKey != nil) != c.refused {
+			t.Errorf("%s: %v; the key: %v", name, err, noKey)
+		}
+	}
+}
+
 // TestCopyOnThisHostConfirmsNothing has no agent, so a copy that is accepted fails later. The pipe is the control.
 func TestCopyOnThisHostConfirmsNothing(t *testing.T) {
 	dir := keyDir(t)

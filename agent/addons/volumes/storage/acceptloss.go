@@ -35,12 +35,8 @@ func (c *Controller) AcceptLosses(ctx context.Context) (api.Done, error) {
 			accepted = append(accepted, api.AppTitle(record.Name))
 		}
 	}
-	if len(accepted) == 0 && reminder != "" {
-		return api.Done{Text: "nothing has started from a copy" + reminder, Unchanged: true}, failures
-	}
 	if len(accepted) == 0 {
-		const text = "no service has started from a copy; for one that lacks its hostPath, type `sudo relevo workloads accept-loss NAME`"
-		return api.Done{Text: text, Unchanged: true}, failures
+		return api.Done{Text: "no loss of a start from a copy is left to accept" + reminder, Unchanged: true}, failures
 	}
 	slices.Sort(accepted)
 	report := "kept the present data of " + strings.Join(accepted, ", ") + "; what their former hosts put aside stays there until you delete it" + reminder

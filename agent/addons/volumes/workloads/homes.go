@@ -109,6 +109,20 @@ func (s *Service) acceptNamed(ctx context.Context, controller *storage.Controlle
 	return stray.Title + " goes on with its data on " + stray.Hosts[0] + "; nothing on " + stray.DataOn + " was deleted", nil
 }
 
+// remindOfHostPaths names the services whose loss only their name accepts, as the end of a sentence.
+func (s *Service) remindOfHostPaths(ctx context.Context, controller *storage.Controller) (text string) {
+	seen, err := s.read(ctx, controller)
+	if err != nil { // The status has them too.
+		return ""
+	}
+	for _, service := range judge.Services(seen) {
+		if service.DataOn != "" || len(service.Waiting) > 0 {
+			text += fmt.Sprintf("; %[1]s still lacks the data of its hostPath: `sudo relevo workloads accept-loss %[1]s` goes on without it", service.Title)
+		}
+	}
+	return text
+}
+
 // startWithoutData ends the wait of a service's pods for their hostPath. One that a replacement holds starts there, since
 // the owner may have put the data on it.
 func startWithoutData(ctx context.Context, client storage.Kubernetes, service *judge.Service) (string, error) {

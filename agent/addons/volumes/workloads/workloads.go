@@ -124,6 +124,9 @@ func (s *Service) acceptLosses(ctx context.Context, order api.Order, reply api.D
 	}
 	done, err := controller.AcceptLosses(ctx)
 	done.Term = reply.Term
+	if err == nil {
+		done.Text += s.remindOfHostPaths(ctx, controller)
+	}
 	return done, err
 }
 
