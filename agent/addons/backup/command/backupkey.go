@@ -55,7 +55,7 @@ func newBackupKeyCommand(a *cli.App, keyFile string) *cobra.Command {
 		}
 		key, err := job.ReadKey(keyFile)
 		if errors.Is(err, fs.ErrNotExist) {
-			return cli.Result{}, errors.New("this host has generated no key: confirm it on the host that writes the backups; if that is off, keep your copy until it is back")
+			return cli.Result{}, errors.New("this host has generated no key: type `sudo relevo backup key` on the host that writes the backups; if that is off, keep your copy until it is back")
 		}
 		if err != nil {
 			return cli.Result{}, cli.AsRoot(err)
