@@ -150,7 +150,8 @@ func (in observations) rememberedProblems() (problems []api.Problem) {
 				p = attributed(m.Node, p)
 				p.Do = fmt.Sprintf("bring %[1]s back; then: %[2]s. If %[1]s is gone for good, its removal ends this", m.Node, p.Do)
 				if p.Code == api.CodeBackupKey { // That cannot wait, and a removal would only end the warning.
-					p.Do = "type `sudo relevo backup key` on a candidate now, and keep the key away from the cluster; confirm it when " + m.Node + " is back"
+					p.Do = "if the backups are encrypted, type `sudo relevo backup key` on a candidate now, and keep the key away from the cluster. " +
+						"When " + m.Node + " is back, type that there"
 				}
 				problems = append(problems, p)
 			}

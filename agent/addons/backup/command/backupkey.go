@@ -118,7 +118,7 @@ func showKey(ctx context.Context, a *cli.App, d setup.Dialogue, node, keyFile st
 		case len(held) > 0:
 			return showKeysOfOthers(a, d, held)
 		case len(writers) > 0:
-			return cli.Result{}, fmt.Errorf("this host writes no backups, and has no key for those of %s: type this there; while that is off, on a candidate",
+			return cli.Result{}, fmt.Errorf("this host writes no backups, and has no key for those of %s: type `sudo relevo backup key` there; if they are encrypted, a candidate has the key too",
 				strings.Join(writers, ", "))
 		}
 		d.Say("This key is new: it opens only backups that this host writes from now on.")
