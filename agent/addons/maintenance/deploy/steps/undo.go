@@ -200,6 +200,7 @@ const kubeletTimeout = 30 * time.Second
 func (t *task) reclaimNode(ctx context.Context) error {
 	var first string
 	var since time.Time
+	var podsWait bool
 	labels := map[string]string{}
 	err := t.withAPI(ctx, func(c *kube.Client) error {
 		renewed, err := c.NodeRenewed(ctx, t.Name)
@@ -215,23 +216,19 @@ func (t *task) reclaimNode(ctx context.Context) error {
 		case time.Since(since) < kubeletTimeout:
 			return errors.New("making sure that no other host runs as this Node")
 		}
-		_, required, err := hostpaths.HoldOn(ctx, c, t.Name)
+		found, required, err := hostpaths.HoldOn(ctx, c, t.Name)
 		if err != nil {
 			return err
 		}
+		podsWait = found
 		maps.Copy(labels, required) // A second try may find the Node gone.
 		return c.DeleteNode(ctx, t.Name)
 	})
-	if err != nil {
+	if err != nil || !podsWait {
 		return err
 	}
 	// Kubernetes soon deletes the pods of a Node that is gone, and the successors of those that wait would start empty.
-	return t.withAPI(ctx, func(c *kube.Client) error {
-		if waiting, _, err := hostpaths.HoldOn(ctx, c, t.Name); err != nil || !waiting {
-			return err
-		}
-		return c.CreateNode(ctx, t.Name, labels)
-	})
+	return t.withAPI(ctx, func(c *kube.Client) error { return c.CreateNode(ctx, t.Name, labels) })
 }
 
 func (t *task) forget(ctx context.Context) error {
