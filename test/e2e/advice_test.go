@@ -218,6 +218,8 @@ func TestAdviceHostPath(t *testing.T) {
 		waits(o, "the former n1")
 	})
 	l.part("acceptance", func(o *homeOwner) {
+		o.console().types(o.t, "workloads accept-loss", 0, "nodered still lacks the data of its hostPath")
+		waits(o, "the former n1")
 		o.choose("accept-loss nodered")
 		o.texts[ownNodeRED] = ""
 		o.recoverAll()

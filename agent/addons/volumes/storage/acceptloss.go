@@ -36,7 +36,7 @@ func (c *Controller) AcceptLosses(ctx context.Context) (api.Done, error) {
 		}
 	}
 	if len(accepted) == 0 {
-		return api.Done{Text: "no loss of a start from a copy is left to accept" + reminder, Unchanged: true}, failures
+		return api.Done{Text: "no service lacks writes after a start from its copy" + reminder, Unchanged: true}, failures
 	}
 	slices.Sort(accepted)
 	report := "kept the present data of " + strings.Join(accepted, ", ") + "; what their former hosts put aside stays there until you delete it" + reminder

@@ -109,14 +109,14 @@ func (s *Service) acceptNamed(ctx context.Context, controller *storage.Controlle
 	return stray.Title + " goes on with its data on " + stray.Hosts[0] + "; nothing on " + stray.DataOn + " was deleted", nil
 }
 
-// remindOfHostPaths names the services whose loss only their name accepts, as the end of a sentence.
+// remindOfHostPaths returns a clause for each service that lacks its hostPath, since `accept-loss` without a name leaves those alone.
 func (s *Service) remindOfHostPaths(ctx context.Context, controller *storage.Controller) (text string) {
 	seen, err := s.read(ctx, controller)
 	if err != nil { // The status has them too.
 		return ""
 	}
 	for _, service := range judge.Services(seen) {
-		if service.DataOn != "" || len(service.Waiting) > 0 {
+		if service.LacksHostPath() {
 			text += fmt.Sprintf("; %[1]s still lacks the data of its hostPath: `sudo relevo workloads accept-loss %[1]s` goes on without it", service.Title)
 		}
 	}
@@ -195,7 +195,7 @@ func chooseAcceptance(records []storage.Overview, services []judge.Service, name
 		switch {
 		case service.Earlier.Record != "":
 			return acceptance{earlier: service.Earlier}, nil
-		case service.DataOn != "", len(service.Waiting) > 0:
+		case service.LacksHostPath():
 			return acceptance{stray: &service}, nil
 		case service.Forecast.AwaitsData && service.Alarming():
 			return acceptance{}, fmt.Errorf("%s may still run on %[2]s: pull its plug, and type `sudo relevo lost %[2]s` first", service.Title, service.Incident)

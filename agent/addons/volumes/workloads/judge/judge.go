@@ -88,6 +88,9 @@ type Service struct {
 	entrances entrances
 }
 
+// LacksHostPath reports whether it runs without the data of its hostPath, or waits for that.
+func (s Service) LacksHostPath() bool { return s.DataOn != "" || len(s.Waiting) > 0 }
+
 // workload is a controller with all that belongs to it.
 type workload struct {
 	Controller
