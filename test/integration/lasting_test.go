@@ -126,10 +126,13 @@ func TestBlackoutUnderWrites(t *testing.T) {
 	}
 }
 
-// loseStandbyThenMaster cuts the standby off, and 2 s later the master's power. Then the standby returns.
-func loseStandbyThenMaster(w *testcluster.World, write func(*testcluster.Host)) (n1, n2 *testcluster.Host) {
+// loseStandbyThenMaster cuts the standby off from some hosts, and 2 s later the master's power. Then the standby returns.
+// If it was cut off from v3 too, that may lose its quorum for a moment, and forget how far behind the standby is.
+func loseStandbyThenMaster(w *testcluster.World, write func(*testcluster.Host), from ...string) (n1, n2 *testcluster.Host) {
 	n1, n2 = foundStoring(w)
-	w.Isolate(n2, true)
+	for _, name := range from {
+		w.Cut(n2, w.Host(name), true)
+	}
 	for range 20 {
 		write(n1)
 		time.Sleep(100 * time.Millisecond)
@@ -148,13 +151,13 @@ func loseStandbyThenMaster(w *testcluster.World, write func(*testcluster.Host)) 
 func TestStandbyCutOffFirst(t *testing.T) {
 	for name, play := range map[string]func(*testing.T, *testcluster.World){
 		"it waits for the master": func(t *testing.T, w *testcluster.World) {
-			n1, _ := loseStandbyThenMaster(w, (*testcluster.Host).Request)
+			n1, _ := loseStandbyThenMaster(w, (*testcluster.Host).Request, "n1", "v3")
 			staysWithoutMaster(w)
 			n1.Boot()
 			w.Ready("n1", 1)
 		},
 		"or for a person": func(t *testing.T, w *testcluster.World) {
-			_, n2 := loseStandbyThenMaster(w, (*testcluster.Host).Request)
+			_, n2 := loseStandbyThenMaster(w, (*testcluster.Host).Request, "n1")
 			time.Sleep(30 * time.Second)
 			if _, err := n2.Order(api.Order{Verb: api.VerbFailover}); err == nil || !strings.Contains(err.Error(), "may lack writes") {
 				t.Errorf("a failover without force: %v", err)
@@ -163,13 +166,13 @@ func TestStandbyCutOffFirst(t *testing.T) {
 		},
 		"who may agree in advance": func(t *testing.T, w *testcluster.World) {
 			w.AcceptLostWrites()
-			n1, _ := loseStandbyThenMaster(w, (*testcluster.Host).Request)
+			n1, _ := loseStandbyThenMaster(w, (*testcluster.Host).Request, "n1")
 			if n2 := w.Follows("n1", 2); len(n2.LostFrom(n1)) == 0 || !notedOfLastChange(n2, "may be lost") {
 				t.Errorf("%v are lost, and the history has %q", n2.LostFrom(n1), n2.LastChange().Notes)
 			}
 		},
 		"Leases are not waited for": func(t *testing.T, w *testcluster.World) {
-			loseStandbyThenMaster(w, (*testcluster.Host).RenewLease)
+			loseStandbyThenMaster(w, (*testcluster.Host).RenewLease, "n1", "v3")
 			if n2 := w.Follows("n1", 2); !notedOfLastChange(n2, lease.LastingNote("n2")) {
 				t.Errorf("the history has %q", n2.LastChange().Notes)
 			}
