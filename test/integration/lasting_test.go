@@ -182,6 +182,38 @@ func TestStandbyCutOffFirst(t *testing.T) {
 	}
 }
 
+// restartSuccessor cuts the master's power, and then that of its successor, which has the last writes only in memory. It
+// boots both, and returns the acknowledged writes that are lost.
+func restartSuccessor(w *testcluster.World) []uint64 {
+	n1, n2 := foundStoring(w)
+	endBusy := busyCard(n2)
+	defer endBusy()
+	n1.RequestFor(2 * time.Second)
+	installs := make(chan struct{})
+	n2.HangDisk(installs)
+	n1.Crash()
+	w.Until(time.Minute, "n2 has the next term", func() bool { return n2.Phase() == lease.Promoting })
+	n2.Unplug()
+	endBusy()
+	close(installs)
+	n2.Crash()
+	n2.HangDisk(nil)
+	n2.Set(func() { n2.CopyData = n2.Flushed })
+	n2.Boot()
+	time.Sleep(3 * time.Minute)
+	n1.Boot()
+	w.Until(2*time.Minute, "a master serves", func() bool { return w.Master() != "" })
+	return w.Host(w.Master()).LostFrom(n1)
+}
+
+func TestSuccessorRestarts(t *testing.T) {
+	testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		if lost := restartSuccessor(w); len(lost) > 0 {
+			t.Errorf("lost: %v", lost)
+		}
+	})
+}
+
 // TestFirstWriteOfTerm: a client writes as soon as the new master's API runs, which then loses power.
 func TestFirstWriteOfTerm(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 n3 v4 v5", func(t *testing.T, w *testcluster.World) {

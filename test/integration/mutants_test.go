@@ -187,6 +187,17 @@ func TestNoLossNegativeControls(t *testing.T) {
 	})
 }
 
+// TestForfeitNegativeControls: a successor that keeps its term through a power cut loses what it had only in memory.
+func TestForfeitNegativeControls(t *testing.T) {
+	lease.SwitchOff("forfeit")
+	defer lease.SwitchOff("")
+	testcluster.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		if len(restartSuccessor(w)) == 0 {
+			t.Error("no write is lost")
+		}
+	})
+}
+
 // TestPodsNegativeControls: without each protection, pods move that TestPodsStay sees stay.
 func TestPodsNegativeControls(t *testing.T) {
 	for _, c := range podsStay {

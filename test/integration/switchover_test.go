@@ -161,6 +161,23 @@ func TestSwitchoverAfterRestart(t *testing.T) {
 	})
 }
 
+// TestSwitchoverAfterUpgrade: a standby whose agent has just started, and has caught up, keeps the term that it gets.
+func TestSwitchoverAfterUpgrade(t *testing.T) {
+	testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		foundWithLease(w, 30*time.Second, "v3")
+		n2 := w.Host("n2")
+		defer busyCard(n2)() // so that it is no storer
+		n2.Shutdown()
+		w.Host("n1").RequestFor(2 * time.Second)
+		n2.Boot()
+		w.Until(time.Minute, "the switchover is accepted", func() bool {
+			_, err := w.Host("v3").Order(api.Order{Verb: api.VerbSwitchover, To: "n2"})
+			return err == nil
+		})
+		w.Follows("n1", 2)
+	})
+}
+
 // TestSwitchoverFails: the standby is lost when the master has stopped, and no other has all data. The
 // old master goes on, and has lost nothing.
 func TestSwitchoverFails(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 // dataComparer is the part of [readiness.Checker] that finds out whether another host has newer or sounder data.
 type dataComparer interface {
 	NeedsComparison(term uint64, own bool) bool
+	FollowedLastMaster(term uint64) bool
 	ReplicaIsNewer(ctx context.Context, patience time.Duration) bool
 	LacksReplica() bool
 	CompareData(ctx context.Context, term uint64, own bool, patience time.Duration) *readiness.Outdated
@@ -66,11 +67,13 @@ func (c *controller) promoteIfNewest(term uint64, useOwnDatastore bool) {
 }
 
 // forfeits reports whether term was given to an earlier agent of this host, for a replica that may not have outlasted
-// it. A person's choice stands.
+// it. A person's choice stands. A term that begins just after the agent's start counts as missed, but an agent that has
+// caught up with the last master has all that an earlier one had.
 func (c *controller) forfeits(term uint64) bool {
 	history := c.quorum.State().History
 	chosen := len(history) > 0 && history[len(history)-1].By != ""
-	return c.missedTerm == term && !chosen && c.isSynchronous() && c.fact.ForfeitsTerm(c.arbiter.Policy())
+	restarted := c.missedTerm == term && !c.comparer.FollowedLastMaster(term)
+	return restarted && !chosen && c.isSynchronous() && c.fact.ForfeitsTerm(c.arbiter.Policy())
 }
 
 // compareAndPromote checks this host's data for damage and compares it with that of the other candidates, waiting up to

@@ -36,10 +36,15 @@ var errUnopened = errors.New("its replica has not been read yet")
 // this agent has seen its replica catch up with the last master, and the arbiter has compared the standbys.
 func (c *Checker) NeedsComparison(term uint64, own bool) bool {
 	c.outdated.Store(nil)
+	followed := !own && c.FollowedLastMaster(term)
+	return !followed && !c.takeover.RestorePlanned(term) && !offComparison
+}
+
+// FollowedLastMaster reports whether this agent has seen its replica catch up with the last master before term.
+func (c *Checker) FollowedLastMaster(term uint64) bool {
 	pos := c.host.Follower.Position()
 	served := c.cluster.Quorum.State().Served
-	followed := !own && pos.FreshAt > 0 && pos.Term == served && served < term
-	return !followed && !c.takeover.RestorePlanned(term) && !offComparison
+	return pos.FreshAt > 0 && pos.Term == served && served < term
 }
 
 // ReplicaIsNewer reports whether this host's replica is newer than its own datastore, and of a term that is missing from
