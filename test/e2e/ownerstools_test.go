@@ -127,12 +127,19 @@ func (o *homeOwner) waitProblem(code api.Code, texts ...string) (found []api.Pro
 	return found
 }
 
+// watchOldPaths runs until a volume is a link or a bare stand-in, at which `rsync --delete` would empty its mirror.
+const watchOldPaths = `while :; do for d in ` + storagePath + `/*; do [ ! -L "$d" -a ! -e "$d/MOVED-BY-RELEVO.txt" ] || exit 1; done; done`
+
 func (o *homeOwner) protectBesideBackup() {
 	o.waitHealed()
 	o.waitListed("all to run", isRunning, ownedServices...)
 	o.apply("ops", `{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "ops"}}`+nodeExporter)
 	o.applyBackup("n1")
+	n1 := o.node("n1")
+	ok(o.t, n1.WriteFile(o.t.Context(), "/root/watch-old-paths", []byte(watchOldPaths), 0o644))
+	n1.must(o.t, "systemd-run --unit watch-old-paths sh /root/watch-old-paths")
 	o.console().types(o.t, "volume protect default/vaultwarden --yes --copy-on n2", 0)
+	n1.must(o.t, "systemctl is-active watch-old-paths; systemctl stop watch-old-paths")
 	o.write(o.t, "protected", ownVault)
 	o.checkBackup("n1", ownedExcept(ownJellyfin, ownNodeRED)...)
 	o.waitProblem(api.CodeVolumeBackup) // and none for node-exporter

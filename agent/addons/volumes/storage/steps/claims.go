@@ -218,8 +218,8 @@ func (t *task) locateClaim(ctx context.Context, claim Claim) Location {
 	return location
 }
 
-// enclose moves the directory of each joining claim into the data directory, which is what gets copied. A symbolic
-// link at the old path keeps the claim's PersistentVolume working, and becomes a stand-in after the step.
+// enclose moves the directory of each joining claim into the data directory, which is what gets copied. A stand-in
+// at the old path keeps the claim's PersistentVolume working. If it has to be a link, it becomes one after the step.
 // It skips claims that were moved already.
 func (t *task) enclose(context.Context) error {
 	if err := t.ensureDir(); err != nil {
@@ -242,6 +242,9 @@ func (t *task) enclose(context.Context) error {
 		if err := t.checkMovable(from, claim.Name); err != nil {
 			return err
 		}
+		if err := removeLeftover(from, to); err != nil {
+			return err
+		}
 		if isDir(to) { // A copy has brought the directory of an earlier claim with this name. Set that aside.
 			aside := t.host.newAsidePath(t.args.Name)
 			if err := os.Mkdir(aside, 0o700); err != nil {
@@ -251,7 +254,7 @@ func (t *task) enclose(context.Context) error {
 				return err
 			}
 		}
-		if err := relocate(from, to); err != nil {
+		if err := t.moveIn(claim); err != nil {
 			return err
 		}
 	}

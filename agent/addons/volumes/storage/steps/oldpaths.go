@@ -20,8 +20,8 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// The owner's backup goes on reading a claim's old path, where it would save a link in place of the files. So the link
-// that enclose leaves becomes a stand-in: a mount of the data, of the newest copy, or of something that nobody can read.
+// The owner's backup goes on reading a claim's old path, where it would save a link in place of the files. So
+// enclose leaves a stand-in: a mount of the data, of the newest copy, or of something that nobody can read.
 // This file decides which, from the record that the host has saved. standin.go has the mounts, and onlookers.go repeats
 // them in containers.
 

@@ -3,6 +3,7 @@
 package steps
 
 const (
-	offSpreading = false
-	offFloor     = false
+	offSpreading  = false
+	offFloor      = false
+	offMountFirst = false
 )

@@ -201,8 +201,7 @@ func TestOldPathBelowMntOnTheSystemDisk(t *testing.T) {
 
 func TestLinkOfRelease8BecomesAMount(t *testing.T) {
 	h := newOldPathHost(t)
-	h.args.Claims = []Claim{pages}
-	ok(t, h.enclose(t.Context()))
+	ok(t, errors.Join(os.MkdirAll(h.dataDir(), 0o700), relocate(h.old, h.claimDir(pages.Name))))
 	h.saves("nothing")
 	ok(t, h.host.RestoreMounts(t.Context()))
 	h.saves("first")

@@ -14,6 +14,15 @@ func TestNegativeControlsOfOldPaths(t *testing.T) {
 		h.protect()
 		c.mirrors("") // The job has deleted the file, and reports success.
 	})
+	t.Run("mount first", func(t *testing.T) {
+		offMountFirst = true
+		defer func() { offMountFirst = false }()
+		h := newOldPathHost(t)
+		c := h.startContainer("ro")
+		c.mirrors("first")
+		h.onlyEnclose()
+		c.mirrors("")
+	})
 	t.Run("floor", func(t *testing.T) {
 		offFloor = true
 		defer func() { offFloor = false }()

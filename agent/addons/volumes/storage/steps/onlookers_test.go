@@ -46,15 +46,21 @@ func (c *backupContainer) succeeds(script string) bool {
 	return code == "0\n"
 }
 
-// mirrors runs the owner's job. want is the text in the mirror, after "failed, " if the job has to fail.
-func (c *backupContainer) mirrors(want string) {
-	c.t.Helper()
-	got := ""
+// runJob runs the owner's job, and returns the text in the mirror, after "failed, " if the job has failed.
+func (c *backupContainer) runJob() (got string) {
 	if !c.succeeds("rsync -a --checksum --delete source/ mirror/") {
 		got = "failed, "
 	}
+	if !isDir(c.dir + "/mirror/pvc-1") { // A link saves nothing.
+		return got
+	}
 	text, _ := os.ReadFile(c.dir + "/mirror/pvc-1/text") // The job may have deleted it.
-	if got += string(text); got != want {
+	return got + string(text)
+}
+
+func (c *backupContainer) mirrors(want string) {
+	c.t.Helper()
+	if got := c.runJob(); got != want {
 		c.t.Errorf("the mirror has %q, want %q", got, want)
 	}
 }

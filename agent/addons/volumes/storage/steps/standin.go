@@ -51,15 +51,26 @@ func removeBare(path string) error {
 	return nil
 }
 
+// makeStandIn creates the directory for a mount, with its note.
+func makeStandIn(path, name string) error {
+	note := "relevo mounts a volume of " + api.AppSubject(name) + " here. If you can read this, that mount is missing: " +
+		"type `sudo systemctl start relevo-volumes`. A container needs a recursive bind mount.\n"
+	return errors.Join(os.Mkdir(path, 0o755), os.WriteFile(filepath.Join(path, noteFile), []byte(note), 0o644))
+}
+
+// isBareStandIn reports whether a directory has nothing but the note of a stand-in.
+func isBareStandIn(path string) bool {
+	entries, _ := os.ReadDir(path) // What cannot be read is none.
+	return len(entries) == 1 && entries[0].Name() == noteFile
+}
+
 // placeStandIn puts the directory for a mount in the place of a link, or of nothing.
 func placeStandIn(path, name string) error {
 	if isStandIn(path) {
 		return nil
 	}
 	spare := sparePath(path)
-	note := "relevo mounts a volume of " + api.AppSubject(name) + " here. If you can read this, that mount is missing: " +
-		"type `sudo systemctl start relevo-volumes`. A container needs a recursive bind mount.\n"
-	if err := errors.Join(removeBare(spare), os.Mkdir(spare, 0o755), os.WriteFile(filepath.Join(spare, noteFile), []byte(note), 0o644)); err != nil {
+	if err := errors.Join(removeBare(spare), makeStandIn(spare, name)); err != nil {
 		return err
 	}
 	how := uint(unix.RENAME_NOREPLACE)
