@@ -150,22 +150,26 @@ func (r *diskRound) checkHarmless(event func() error) {
 	r.checkSameTerm()
 }
 
-// failBothDisks leaves the master nobody to give way to. It has to keep answering, and to write when its disk is back.
-// An etcd that hangs in a commit tells no revision, so its answers are held: the voters cannot record that they need not be.
+// failBothDisks leaves the master nobody to give way to. It has to keep its control plane, and to go on when its disk is back.
+// A read need not be answered before that. It waits behind a write that no disk has stored, and a hung etcd does not even
+// tell its revision: an answer could show a write that is then lost. But the read must not be refused.
 func (r *diskRound) failBothDisks() {
 	ok(r.t, r.standby.DropCard())
 	r.waitFailedDisk(r.standby)
 	r.waitWrites()
 	ok(r.t, r.master.HangCard())
 	r.voter().waitUntil(r.t, "to report the master's disk", func(s api.Status) bool { return strings.Contains(fmt.Sprint(failedDisks(s)), r.master.Name) })
+	client := r.client(r.outsider(), 2*time.Minute)
+	read := make(chan error, 1)
+	go func() {
+		_, err := client.List(r.t.Context(), metav1.ListOptions{ResourceVersion: "0"})
+		read <- err
+	}()
 	r.sleep(r.t, 12*time.Second) // two leases, after which a fence would have acted
-	if !r.onEtcd {
-		_, err := r.client(r.outsider(), time.Minute).List(r.t.Context(), metav1.ListOptions{ResourceVersion: "0"})
-		if err != nil {
-			r.t.Errorf("the master no longer answers from its cache: %v", err)
-		}
-	}
 	ok(r.t, r.master.ThawCard())
+	if err := <-read; err != nil {
+		r.t.Errorf("a read from the cache has not outlasted the hung disk: %v", err)
+	}
 	r.waitWrites()
 	r.repairDisk(r.standby)
 }

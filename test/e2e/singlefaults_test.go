@@ -254,10 +254,13 @@ func (c *cluster) checkInvariants(t *testing.T, w *writer, lastTerm uint64, befo
 		is := n.Name == s.Master.Node
 		for _, u := range hosts.Units {
 			state, err := n.UnitState(stepContext(t), u)
-			if !is && u == hosts.Units[1] { // it may run on the replica
+			if !is && u == hosts.Units[1] { // It runs on the replica in a hot standby, and in another while that misses the master.
 				if conn, err := n4.DialContext(within(t, 5*time.Second), "tcp", fmt.Sprintf("%s:%d", n.IP, hosts.APIPort)); err == nil {
 					conn.Close()
 					t.Errorf("the API server of %s takes connections, but the master is %s", n.Name, s.Master.Node)
+				}
+				if !allHot() {
+					ok(t, c.waitDown(n, u))
 				}
 			} else if err != nil || (state == "active") != is {
 				t.Errorf("%s on %s is %s (%v), but the master is %s", u, n.Name, state, err, s.Master.Node)
