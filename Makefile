@@ -25,7 +25,7 @@ export GOTOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
 export CGO_ENABLED = 0
 export GOFLAGS := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 
-.PHONY: help build demo docs bench deb lintian apt soak model fuzz clean
+.PHONY: help build demo docs vet lint lint-ansible vulns bench deb lintian apt soak model fuzz clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-9s %s\n", $$1, $$2}'
@@ -43,6 +43,22 @@ docs: ## write docs/reference and docs/metrics.md anew, from the code
 	@go test -vet off -count 1 -run '^Test(Reference|MetricsPage)$$' ./test/docs ./agent/api -update
 
 include test/tiers.mk
+
+# The linters need every package and its tests compiled. With these flags `make test` has done that, or finds it done.
+vet:
+	$(with_controls) go vet -tags e2e,booted,bench,mutants ./...
+
+lint: vet ## vet, gofmt, staticcheck, no packed lines
+	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
+	go run ./test/style cmd/... avahi/... health/... systemd/... agent agent/cluster agent/cluster/quorum agent/controlplane/... agent/failover/... \
+		agent/host/... agent/lease/... agent/ops agent/replica/... agent/status/... agent/addons/bugreport/... agent/addons/volumes/...
+	$(with_controls) $(TOOL) staticcheck -tags e2e,booted,bench,mutants ./...
+
+lint-ansible: ## check the Ansible role (ansible-lint)
+	cd packaging/examples/ansible && ansible-lint --offline --strict --nocolor -q </dev/null 2>&1
+
+vulns: ## known vulnerabilities that the program reaches (VULNDB=file:///… for a copy of Go's database)
+	$(TOOL) govulncheck -db $(or $(VULNDB),https://vuln.go.dev) ./...
 
 bench: ## measure: failover, losses, replication, idle cost, size (root); RUN= chooses; writes docs/dev/benchmarks.md
 	$(as_root)

@@ -52,9 +52,6 @@ publish-workstation=yes
 // lab creates two hosts with a cable between them, 10.77.0.1 and .2.
 func lab(t *testing.T) (h [2]*labHost) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("SKIPPED: real hosts take their time")
-	}
 	base, err := hosts.Base(t.Context(), os.Stderr)
 	if skip := (*hosts.SkipError)(nil); errors.As(err, &skip) {
 		t.Skip("SKIPPED: " + strings.ReplaceAll(skip.Reason, "\n", "; "))

@@ -33,7 +33,7 @@ jobs:
         run: |
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends apt-utils gpgv lintian
-      - run: make vulns test
+      - run: make vulns test test-agents
       - name: build
         run: make deb VERSION="$RELEASE"
       - name: download the latest releases

@@ -1,4 +1,4 @@
-# Runs the tests that need no root, and the linters. The tests on hosts are in .ci/run.
+# Runs the tests that need no root, and the linters. The tests on hosts are in .ci/run and in shards.yml.
 name: test
 on:
   push:
@@ -17,4 +17,4 @@ jobs:
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: actions/setup-go@v6 # reads the toolchain line, which v5 ignores
         with: {go-version-file: go.mod, cache-dependency-path: "**/go.sum"}
-      - run: make test lint
+      - run: make test test-agents lint

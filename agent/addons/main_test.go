@@ -9,6 +9,12 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/test/scratch"
+	"relevo.dev/relevo/test/short"
 )
 
-func TestMain(m *testing.M) { scratch.Main(m) }
+// TestMain names one test of each subject, for `make test` and `make race`. `make test-agents` runs all.
+func TestMain(m *testing.M) {
+	short.Only(TestBackupSchedule, TestCloudy, TestDomains, TestGuest, TestJobs, TestMetrics, TestNotifyShortFailure, TestPoweroff,
+		TestWebSessions)
+	scratch.Main(m)
+}

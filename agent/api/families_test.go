@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"relevo.dev/relevo/health"
+	"relevo.dev/relevo/test/short"
 )
 
 var update = flag.Bool("update", false, "write docs/metrics.md anew")
@@ -236,6 +237,7 @@ func TestDocsNameRealMetrics(t *testing.T) {
 
 // TestRulesWithPromtool checks that the alert rules are valid, and runs their tests.
 func TestRulesWithPromtool(t *testing.T) {
+	short.LeaveOut(t) // It takes a minute under the race detector.
 	tool, err := exec.LookPath("promtool")
 	if err != nil {
 		t.Skip("promtool is not installed")

@@ -44,7 +44,7 @@ func TestAnsible(t *testing.T) {
 		p.checkJournals(t)
 	})
 
-	p.step("add a host", func(t *testing.T) {
+	p.slowStep("add a host", func(t *testing.T) {
 		ok(t, n4.Boot(stepContext(t)))
 		p.list(t, "n4", n4, "")
 		p.preview(t)
@@ -52,7 +52,7 @@ func TestAnsible(t *testing.T) {
 		p.checkStandbys(t, 2)
 	})
 
-	p.step("change settings", func(t *testing.T) {
+	p.slowStep("change settings", func(t *testing.T) {
 		before := p.state(t)
 		p.set("interface", "missing0")
 		p.play(t, playFailed, "missing0")
@@ -72,7 +72,7 @@ func TestAnsible(t *testing.T) {
 		}
 	})
 
-	p.step("upgrade", func(t *testing.T) {
+	p.slowStep("upgrade", func(t *testing.T) {
 		n3.must(t, "relevo switchover n2")
 		p.useVersion(t, "0.1.1")
 		p.converge(t)
@@ -83,7 +83,7 @@ func TestAnsible(t *testing.T) {
 		n3.must(t, "relevo switchover n1; relevo status --wait 90s")
 	})
 
-	p.step("replace the first host", func(t *testing.T) {
+	p.slowStep("replace the first host", func(t *testing.T) {
 		p.powerOff(n1)
 		if p.play(t, playUnreachable, "", "-e", "relevo_require_failover=false") {
 			t.Error("a host that is off has caused a change")

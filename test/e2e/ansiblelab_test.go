@@ -292,3 +292,10 @@ func (p *playbook) step(name string, f func(*testing.T)) {
 		p.run(name, f)
 	}
 }
+
+// slowStep is a step that .ci/run leaves to a shard.
+func (p *playbook) slowStep(name string, f func(*testing.T)) {
+	if !leavesOut(p.t, name) {
+		p.step(name, f)
+	}
+}

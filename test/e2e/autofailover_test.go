@@ -31,23 +31,16 @@ const neighbourManifest = `{"metadata": {"name": "neighbour"}, "spec": {"nodeNam
 func TestAutoFailover(t *testing.T) {
 	t.Parallel()
 	l := newAutoWiki(t, hosts.Options{}, shortTTL)
-	for _, part := range []struct {
-		name string
-		run  func(*testing.T)
-	}{
-		{"a pod with hostNetwork is refused", l.refuseHostNetwork},
-		{"the namespace is protected", l.protectWiki},
-		{"the agent of its host is stopped", l.stopAgent},
-		{"its host is cut off with a hung agent", l.cutOffHung},
-		{"the old host returns", l.returnOldHost},
-		{"a drain, and a reboot at once", l.drainAndReboot},
-		{"its host is shut down", l.shutDownMaster},
-		{"relevo reboots its host", l.rebootByRelevo},
-		{"the switch is off", l.cutOffAll},
-		{"relevo is removed", l.removePackage},
-	} {
-		l.part(part.name, part.run)
-	}
+	l.part("a pod with hostNetwork is refused", l.refuseHostNetwork)
+	l.part("the namespace is protected", l.protectWiki)
+	l.part("the agent of its host is stopped", l.stopAgent)
+	l.part("its host is cut off with a hung agent", l.cutOffHung)
+	l.part("the old host returns", l.returnOldHost)
+	l.part("a drain, and a reboot at once", l.drainAndReboot)
+	l.slowPart("its host is shut down", l.shutDownMaster)
+	l.slowPart("relevo reboots its host", l.rebootByRelevo)
+	l.slowPart("the switch is off", l.cutOffAll)
+	l.slowPart("relevo is removed", l.removePackage)
 }
 
 func (l *autoLab) refuseHostNetwork(t *testing.T) {

@@ -73,6 +73,13 @@ func (l *autoLab) part(name string, run func(*testing.T)) {
 	})
 }
 
+// slowPart is a part that .ci/run leaves to a shard.
+func (l *autoLab) slowPart(name string, run func(*testing.T)) {
+	if !leavesOut(l.t, name) {
+		l.part(name, run)
+	}
+}
+
 // waitFenced is waitArmed after an event that the master's forecast may not show yet.
 func (l *autoLab) waitFenced(t *testing.T) autoRoles {
 	r := l.waitArmed(t)

@@ -66,19 +66,24 @@ func backupTests(t *testing.T, c *cluster, o options) {
 			c.run(name, f)
 		}
 	}
+	slowStep := func(name string, f func(t *testing.T)) {
+		if !leavesOut(t, name) {
+			step(name, f)
+		}
+	}
 	step("write", func(t *testing.T) { plain = c.writeBackups(t, n4) })
 	if o.k3s == "" && !o.kubeadm && !o.etcd && !o.hot { // The key does not depend on the kind of control plane.
 		step("on exFAT", func(t *testing.T) { backUpToExFAT(t, c.nodes[2], c.nodes[1], n4) })
 	}
-	step("encrypted, from the master", func(t *testing.T) { sealed = c.backUpFromMaster(t, n4, key) })
+	slowStep("encrypted, from the master", func(t *testing.T) { sealed = c.backUpFromMaster(t, n4, key) })
 
 	ok(t, cms.Delete(stepContext(t), "deleted", metav1.DeleteOptions{}))
 	_, err = cms.Patch(stepContext(t), "changed", types.MergePatchType, []byte(`{"data": {"since": "the backup"}}`), metav1.PatchOptions{})
 	ok(t, err)
 	create("created")
-	c.run("open", func(t *testing.T) { c.openBackup(t, c.nodes[1], n4, plain) })
+	c.runSlow("open", func(t *testing.T) { c.openBackup(t, c.nodes[1], n4, plain) })
 	step("restore", func(t *testing.T) { c.restoreBackup(t, n4, plain, then) })
-	step("a new board", func(t *testing.T) { c.restoreOnNewBoard(t, o, n4, sealed, key, then) })
+	slowStep("a new board", func(t *testing.T) { c.restoreOnNewBoard(t, o, n4, sealed, key, then) })
 }
 
 // fails runs a script that has to fail, and to say something.

@@ -23,8 +23,7 @@ import (
 
 const version = "0.1.0"
 
-// slow is set by SLOW=1, as in `make test-all`. Then tests include their long parts and more rounds, and clients write
-// as fast as they can.
+// slow is set by SLOW=1, as in `make test-all`. Then tests play more rounds, and clients write as fast as they can.
 var slow = os.Getenv("SLOW") != ""
 
 // node is a host with relevo.
@@ -437,6 +436,13 @@ func (c *cluster) run(name string, f func(t *testing.T)) {
 		c.t = t
 		f(t)
 	})
+}
+
+// runSlow is run for a subtest that .ci/run leaves to a shard.
+func (c *cluster) runSlow(name string, f func(t *testing.T)) {
+	if !leavesOut(c.t, name) {
+		c.run(name, f)
+	}
 }
 
 // node returns the host with a name.

@@ -105,7 +105,7 @@ func TestFence(t *testing.T) {
 		t.Logf("the cable was pulled at %.3f s\n%s", pulled.Seconds(), c.audit)
 	})
 
-	c.run("the cable is pulled, and the units ignore SIGTERM", func(t *testing.T) {
+	c.runSlow("the cable is pulled, and the units ignore SIGTERM", func(t *testing.T) {
 		c.waitSteady(time.Minute)
 		s, err := n4.status(stepContext(t))
 		ok(t, err)
@@ -127,7 +127,7 @@ func TestFence(t *testing.T) {
 		c.checkNoChildren(t, next)
 	})
 
-	c.run("the agent has no file descriptors left", func(t *testing.T) {
+	c.runSlow("the agent has no file descriptors left", func(t *testing.T) {
 		c.waitSteady(time.Minute)
 		s, err := n4.status(stepContext(t))
 		ok(t, err)
@@ -145,7 +145,7 @@ func TestFence(t *testing.T) {
 		c.waitReady(2*time.Minute, "", 0)
 	})
 
-	c.run("the agent is stopped in an orderly way", func(t *testing.T) {
+	c.runSlow("the agent is stopped in an orderly way", func(t *testing.T) {
 		s, err := n4.status(stepContext(t))
 		ok(t, err)
 		m := c.node(s.Master.Node)

@@ -40,7 +40,7 @@ func TestHotOnSilence(t *testing.T) {
 		return strings.Count(out, text)
 	}
 
-	c.run("only the master's agent is silent", func(t *testing.T) {
+	c.runSlow("only the master's agent is silent", func(t *testing.T) {
 		const silence = "the master is silent"
 		before := logged(t, silence)
 		master.must(t, "systemctl kill --kill-whom=main -s STOP relevo")
@@ -57,7 +57,7 @@ func TestHotOnSilence(t *testing.T) {
 		}
 	})
 
-	c.run("the master returns", func(t *testing.T) {
+	c.runSlow("the master returns", func(t *testing.T) {
 		ok(t, master.LinkDown(stepContext(t)))
 		waitUnit(t, "active")
 		if _, err := c.outsider().DialContext(stepContext(t), "tcp", fmt.Sprintf("%s:%d", standby.IP, hosts.APIPort)); !errors.Is(err, syscall.ECONNREFUSED) {

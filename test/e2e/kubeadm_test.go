@@ -46,7 +46,7 @@ func TestKubeadm(t *testing.T) {
 
 	checkHardened(t)
 
-	c.run("switchover", func(t *testing.T) { switchoverTest(t, c, ssd); checkHardened(t) })
+	c.runSlow("switchover", func(t *testing.T) { switchoverTest(t, c, ssd); checkHardened(t) })
 
 	c.run("an administrator's kubeconfig", func(t *testing.T) { kubeconfigTest(t, c) })
 	c.run("CoreDNS on one host", func(t *testing.T) { dnsTest(t, c) })
@@ -70,14 +70,14 @@ func TestKubeadm(t *testing.T) {
 		}
 	})
 
-	c.run("the agent's loop hangs", func(t *testing.T) {
+	c.runSlow("the agent's loop hangs", func(t *testing.T) {
 		c.waitSteady(2 * time.Minute)
 		c.hangAgent(t, n1)
 		c.waitMaster(time.Minute, "", 0)
 		c.waitReady(2*time.Minute, "", 0)
 	})
 
-	c.run("the cable is pulled, and the manifests are read-only", func(t *testing.T) {
+	c.runSlow("the cable is pulled, and the manifests are read-only", func(t *testing.T) {
 		c.waitSteady(2 * time.Minute)
 		s, err := n4.status(stepContext(t))
 		ok(t, err)
@@ -98,7 +98,7 @@ func TestKubeadm(t *testing.T) {
 		c.waitReady(2*time.Minute, next, s.Term+1)
 	})
 
-	c.run("the power of all fails", func(t *testing.T) {
+	c.runSlow("the power of all fails", func(t *testing.T) {
 		w := c.startWriter(n4, "dark")
 		w.waitFor(t, 100, time.Minute)
 		w.end()
@@ -109,7 +109,7 @@ func TestKubeadm(t *testing.T) {
 		c.waitReady(3*time.Minute, s.Master.Node, 0)
 		checkLoss(t, c.check(w, n4), time.Now())
 	})
-	c.run("the master boots with another address", func(t *testing.T) { newAddressTest(t, c) })
+	c.runSlow("the master boots with another address", func(t *testing.T) { newAddressTest(t, c) })
 	c.checkNodes()
 	for _, n := range c.nodes {
 		var findings []api.Finding
@@ -120,7 +120,7 @@ func TestKubeadm(t *testing.T) {
 			}
 		}
 	}
-	c.run("removal", func(t *testing.T) { kubeadmRemovalTest(t, c) })
+	c.runSlow("removal", func(t *testing.T) { kubeadmRemovalTest(t, c) })
 }
 
 // podProcesses returns the processes of the control plane on a host, with their numbers. Those of a rehearsal do

@@ -32,7 +32,9 @@ func TestLAN(t *testing.T) {
 	l.part("the other agents are stopped", l.stopOtherAgents)
 	l.part("the agent is stopped", l.stopAgent)
 	l.part("the cable is out", l.unplugMaster)
-	l.part("a partition", l.partitionMaster)
+	if name := "a partition"; !leavesOut(t, name) {
+		l.part(name, l.partitionMaster)
+	}
 	l.part("Traefik is spread, and the site's host reboots", l.rebootSiteHost)
 	l.part("an application is served by HTTPS", l.installWithHTTPS)
 }

@@ -220,5 +220,5 @@ func packageTests(t *testing.T, c *cluster) {
 		}
 	})
 
-	c.run("purge from the last hosts", func(t *testing.T) { lastBoardsTest(t, c) })
+	c.runSlow("purge from the last hosts", func(t *testing.T) { lastBoardsTest(t, c) })
 }

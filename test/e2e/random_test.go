@@ -9,15 +9,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 )
 
-// faultSeed returns SEED, or else a new seed.
+// faultSeed returns SEED, or else 1: a second run of a shard must not hide a failure.
 func faultSeed() uint64 {
 	if seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
 		return seed
 	}
-	return uint64(time.Now().Unix())
+	return 1
 }
 
 // TestSingleFaults causes NEMESIS=N random faults on fast hosts. With SLOW=1 it causes each fault once, in a random order.

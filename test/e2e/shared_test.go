@@ -16,17 +16,17 @@ func TestOutages(t *testing.T) {
 	s.run("Freeze", freezeTest)
 	s.run("KernelFence", kernelFenceTest)
 	s.run("Blackout", blackoutTest)
-	s.run("OldImage", oldImageTest)
-	s.run("ByHand", byHandTest)
-	s.run("Foreign", foreignTest)
+	s.runSlow("OldImage", oldImageTest)
+	s.runSlow("ByHand", byHandTest)
+	s.runSlow("Foreign", foreignTest)
 }
 
 // TestUse uses what a cluster offers.
 func TestUse(t *testing.T) {
 	s := share(t, commonOptions)
 	s.run("Web", webTest)
-	s.run("KubernetesServices", serviceTests)
-	s.run("Replica", replicaTests)
+	s.runSlow("KubernetesServices", serviceTests)
+	s.runSlow("Replica", replicaTests)
 	s.run("Backup", func(t *testing.T, c *cluster) { backupTests(t, c, commonOptions) }) // last, because it loses the cluster
 }
 
@@ -39,9 +39,9 @@ func TestUpkeep(t *testing.T) {
 	s.run("Bugreport", bugreportTests)
 	s.run("Restart", restartTests)
 	s.run("Settings", settingsTests)
-	s.run("Rotate", rotateTests)
-	s.run("Rename", renameTests)
-	s.run("Network", networkTests)
+	s.runSlow("Rotate", rotateTests)
+	s.runSlow("Rename", renameTests)
+	s.runSlow("Network", networkTests)
 	s.run("Package", packageTests) // last, because it removes relevo from the hosts
 }
 

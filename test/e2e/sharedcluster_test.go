@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/test/hosts"
+	"relevo.dev/relevo/test/short"
 )
 
 // commonOptions are those of most tests.
@@ -54,6 +55,21 @@ func (s *shared) run(name string, test func(*testing.T, *cluster)) (passed bool)
 		}
 		test(t, c)
 	})
+}
+
+// runSlow is run for a subtest that .ci/run leaves to a shard.
+func (s *shared) runSlow(name string, test func(*testing.T, *cluster)) {
+	if !leavesOut(s.t, name) {
+		s.run(name, test)
+	}
+}
+
+// leavesOut reports whether slow subtests are left out, as in .ci/run. If so, it records that of the named one.
+func leavesOut(t *testing.T, name string) bool {
+	if testing.Short() {
+		t.Run(name, short.LeaveOut)
+	}
+	return testing.Short()
 }
 
 // borrow returns a copy of the cluster that reports to t.

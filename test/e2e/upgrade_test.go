@@ -14,7 +14,7 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestUpgrade upgrades a cluster of the latest release host by host. With SLOW=1 it also upgrades one of each older
+// TestUpgrade upgrades a cluster of the latest release host by host. It also upgrades one of each older
 // release with stopped agents, which proves that their stored data opens.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()

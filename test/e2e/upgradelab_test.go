@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"relevo.dev/relevo/test/hosts"
+	"relevo.dev/relevo/test/short"
 )
 
 // releasedDeb returns the package of a release.
@@ -29,11 +30,12 @@ func releasedDeb(t *testing.T, version string) string {
 }
 
 // runOldReleases runs a subtest, named by the commit, for each release from first up to the one before the latest.
-// It runs none without SLOW=1.
+// .ci/run leaves them to a shard.
 func runOldReleases(t *testing.T, first string, test func(t *testing.T, release string)) {
 	for _, release := range slices.Sorted(maps.Keys(hosts.Releases)) {
-		if slow && release >= first && release != hosts.LatestRelease {
+		if release >= first && release != hosts.LatestRelease {
 			t.Run(hosts.Releases[release], func(t *testing.T) {
+				short.LeaveOut(t)
 				t.Parallel()
 				test(t, release)
 			})

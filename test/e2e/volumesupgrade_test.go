@@ -11,7 +11,7 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestVolumesUpgrade upgrades a cluster of the latest release with a protected namespace host by host. With SLOW=1 it
+// TestVolumesUpgrade upgrades a cluster of the latest release with a protected namespace host by host. It
 // also upgrades one of each older release that has `relevo volume`, with stopped agents.
 func TestVolumesUpgrade(t *testing.T) {
 	t.Parallel()

@@ -9,6 +9,13 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/test/scratch"
+	"relevo.dev/relevo/test/short"
 )
 
-func TestMain(m *testing.M) { scratch.Main(m) }
+// TestMain names one test of each subject, for `make test` and `make race`. `make test-agents` runs all.
+func TestMain(m *testing.M) {
+	short.Only(TestAccess, TestCA, TestBadDisk, TestCopiedCard, TestPowerCut, TestMasterCutOff, TestNoLoss, TestGateOutlivesAgent,
+		TestBlackout, TestPause, TestHooks, TestJoin, TestLeave, TestKubernetesSwitchover, TestLoneVoterWaits, TestRecoverTwo,
+		TestRemoval, TestServices, TestDoctor, TestSwitchover, TestVerifyAndRehearse)
+	scratch.Main(m)
+}

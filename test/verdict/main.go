@@ -1,5 +1,6 @@
 // Command verdict reads what gotestsum has recorded, and says whether it counts as passed. gotestsum itself takes a
-// skipped test for a good one, and knows only one run of `go test`. It also tracks when each test on hosts last passed.
+// skipped test for a good one, and knows only one run of `go test`. It also chooses the tests on hosts, and tracks
+// when each last passed.
 package main
 
 import (
@@ -14,6 +15,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"relevo.dev/relevo/test/short"
 )
 
 func main() {
@@ -22,13 +25,21 @@ func main() {
 	flag.StringVar(&p.dir, "passes", "", "the folder with the last pass of each test on hosts")
 	flag.StringVar(&p.tree, "tree", "", "the Git tree under test; without one, passes are neither saved nor listed")
 	save := flag.Bool("save", false, "save the passes of one record, and do not judge")
-	partial := flag.String("partial", "", "with -save: a regular expression for the tests that ran only in part")
+	partial := flag.Bool("partial", false, "with -save: the tests ran only in part")
+	choose := flag.Bool("choose", false, "print the -run of -shard, of -features, or else of .ci/run, and do not judge")
+	shard := flag.String("shard", "", "with -choose: the number of a shard")
+	features := flag.String("features", "", "with -choose: features, separated by spaces")
 	flag.Parse()
-	var err error
-	if *save {
+	tests, err := readTable(tableFile)
+	switch {
+	case err != nil:
+	case *choose:
+		err = tests.choose(os.Stdout, *shard, strings.Fields(*features))
+	case *save:
 		err = p.save(flag.Arg(0), *partial)
-	} else {
-		err = errors.Join(p.listOutdated(os.Stdout, featuresFile), judge(os.Stdout, *list, flag.Args()))
+	default:
+		p.listOutdated(os.Stdout, tests)
+		err = judge(os.Stdout, tests, *list, flag.Args())
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "verdict:", err)
@@ -48,11 +59,16 @@ func (r result) name() string {
 	return strings.TrimSpace(strings.TrimPrefix(r.Package, "relevo.dev/relevo/") + " " + r.Test)
 }
 
+// isLeftOut reports whether the test has left itself to another tier.
+func (r result) isLeftOut() bool {
+	return r.Action == "skip" && strings.HasSuffix(r.Output, short.Reason)
+}
+
 // slowTest is the time in seconds from which a test is listed.
 const slowTest = 10
 
 // judge prints the slow tests, the skipped and the failed ones, and their numbers. It fails unless the records pass.
-func judge(out io.Writer, skipList string, records []string) error {
+func judge(out io.Writer, tests table, skipList string, records []string) error {
 	allowed, err := readSkips(skipList)
 	if err != nil {
 		return err
@@ -76,6 +92,11 @@ func judge(out io.Writer, skipList string, records []string) error {
 		case r.Action == "fail":
 			fmt.Fprintf(&failures, "FAILED   %s\n%s", r.name(), strings.Join(r.excerpt.lines, ""))
 		case r.Test == "":
+			continue
+		case r.isLeftOut() && tests.lacksShard(r):
+			fmt.Fprintf(&failures, "FAILED   %s is slow, and no shard runs it: write ci+SHARD in %s\n", r.name(), tableFile)
+			r.Action = "fail"
+		case r.isLeftOut():
 			continue
 		case r.Action == "skip" && skipList != "" && !listed:
 			fmt.Fprintf(&failures, "FAILED   %s was skipped, and is not in %s: %s\n", r.name(), skipList, r.Output)

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"relevo.dev/relevo/test/short"
 )
 
 // events turns "run A, pass A" into the lines of `go test -json`.
@@ -46,11 +48,23 @@ func TestJudge(t *testing.T) {
 				return filepath.Join(dir, name)
 			}
 			var out strings.Builder
-			err := judge(&out, write("skips", c.skips), []string{write("record", events(c.events))})
+			err := judge(&out, nil, write("skips", c.skips), []string{write("record", events(c.events))})
 			if said := fmt.Sprint(out.String(), err); (err == nil) != c.passes || !strings.Contains(said, c.says) {
 				t.Errorf("want passes = %v and %q, got:\n%s", c.passes, c.says, said)
 			}
 		})
+	}
+}
+
+func TestSlowPartNeedsAShard(t *testing.T) {
+	text := strings.NewReplacer("relevo/p", "relevo/test/e2e", "no root", short.Reason).
+		Replace(events("start, run TestA, run TestA/x, output TestA/x, skip TestA/x, pass TestA, pass"))
+	for tier, says := range map[string]string{"ci+1": "1 passed, 0 failed, 0 skipped", "ci": "TestA/x is slow, and no shard runs it"} {
+		var out strings.Builder
+		err := judge(&out, tableOf(t, "A "+tier+" 1 web"), fileWith(t, "# none"), []string{fileWith(t, text)})
+		if (err == nil) != (tier == "ci+1") || !strings.Contains(out.String(), says) {
+			t.Errorf("%s: %v:\n%s", tier, err, &out)
+		}
 	}
 }
 
@@ -68,7 +82,7 @@ func TestVerdictEndsWithTheErrors(t *testing.T) {
 	want := "FAILED   p A\n" + strings.Repeat("step\n", excerptContext) + "cause\neffect\n" +
 		strings.Repeat("detail\n", excerptLines-excerptContext-2) + "0 passed, 1 failed, 1 skipped\n"
 	var out strings.Builder
-	if err := judge(&out, "", []string{record}); err == nil || !strings.HasSuffix(out.String(), want) {
+	if err := judge(&out, nil, "", []string{record}); err == nil || !strings.HasSuffix(out.String(), want) {
 		t.Errorf("%v:\n%s", err, &out)
 	}
 }

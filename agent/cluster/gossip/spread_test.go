@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"relevo.dev/relevo/test/short"
 )
 
 // joined starts a pool of hosts, and waits until all know each other.
@@ -34,6 +36,7 @@ func (l *lab) setTag(h *host, value string) (lacksIt func(*host) bool) {
 // since memberlist sends twice as often from ten on. With its defaults about 70 of their 2000 changes are late.
 // ALL_SIZES=1 measures for docs/dev/benchmarks.md, which takes minutes.
 func TestTagsReachAll(t *testing.T) {
+	short.LeaveOut(t) // It takes a minute under the race detector.
 	sizes, changes, mostLate := []int{9}, 2000, 6
 	if os.Getenv("ALL_SIZES") != "" {
 		sizes, changes, mostLate = []int{2, 5, 7, 9, 10, 20, 50}, 10000, 9

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"relevo.dev/relevo/test/short"
 )
 
 func grant(term uint64, holder string) Command {
@@ -295,6 +297,7 @@ func contents(t *testing.T, dir string) map[string]string {
 }
 
 func TestIdleWritesNothing(t *testing.T) {
+	short.LeaveOut(t) // It takes a minute under the race detector.
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)

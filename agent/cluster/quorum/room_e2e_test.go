@@ -9,10 +9,13 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"relevo.dev/relevo/test/short"
 )
 
 // onSmallDisks runs a test on real file systems. fill takes all space that is free, as a log that keeps growing does.
 func onSmallDisks(t *testing.T, test func(t *testing.T, dir string, fill func())) {
+	short.LeaveOut(t)
 	for kind, mount := range map[string]string{
 		"tmpfs": "mount -t tmpfs -o size=4m tmpfs disk",
 		"ext4":  "truncate -s 16M image && mkfs.ext4 -q -b 4096 image && mount -o loop image disk",

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"relevo.dev/relevo/test/short"
 )
 
 // noCooldown switches [transferCooldown] off in a test binary.
@@ -21,6 +23,7 @@ const noCooldown = "QUORUM_NO_TRANSFER_REST"
 // TestTransferToTheUnreachable: a voter that cannot be reached is not asked, and after its next
 // election this node can still agree on everything.
 func TestTransferToTheUnreachable(t *testing.T) {
+	short.LeaveOut(t) // It takes a minute under the race detector.
 	for tries := range 20 {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t)

@@ -18,6 +18,7 @@ import (
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/test/hosts"
+	"relevo.dev/relevo/test/short"
 )
 
 const (
@@ -104,6 +105,7 @@ func processorTime() time.Duration {
 
 // TestReal lists 500 pods, and volumes of NFS and Longhorn, from a real API server. It logs how long that takes.
 func TestReal(t *testing.T) {
+	short.LeaveOut(t)
 	const writers, deployments, replicas = 10, 100, 5
 	server := hosts.StartAPIServer(t)
 	token := server.File("token", hosts.LoopbackToken)
