@@ -136,6 +136,8 @@ func (o *homeOwner) protectBesideBackup() {
 	o.apply("ops", `{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "ops"}}`+nodeExporter)
 	o.applyBackup("n1")
 	n1 := o.node("n1")
+	// Only the deployment needs the lab's drop-in. It gives the steps mounts of their own, which they do not have on a Pi.
+	n1.must(o.t, "rm -f /etc/systemd/system/relevo-step@.service.d/pi.conf; systemctl daemon-reload")
 	ok(o.t, n1.WriteFile(o.t.Context(), "/root/watch-old-paths", []byte(watchOldPaths), 0o644))
 	n1.must(o.t, "systemd-run --unit watch-old-paths sh /root/watch-old-paths")
 	o.console().types(o.t, "volume protect default/vaultwarden --yes --copy-on n2", 0)
