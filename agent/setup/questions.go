@@ -14,6 +14,9 @@ import (
 // ErrNoAnswer means that Ctrl-C, a signal or the end of the input has cut a question short. The command has to end.
 var ErrNoAnswer = errors.New("no answer")
 
+// ErrNoTerminal means that a question about a change could not be asked.
+var ErrNoTerminal = errors.New("nothing was changed, since there is no terminal to ask on, or the output is for a script: add --yes")
+
 // Unfinished is for a question that comes after a change. If err is [ErrNoAnswer], it says what is done and what is
 // not, in the place of the advice to run the command again. Any other error stays as it is.
 func Unfinished(err error, state string) error {
@@ -86,7 +89,7 @@ func (e Dialogue) confirm(question, proposal string) (bool, error) {
 		return true, nil
 	}
 	if e.In == nil {
-		return false, errors.New("nothing was changed, since there is no terminal to ask on, or the output is for a script: add --yes")
+		return false, ErrNoTerminal
 	}
 	reply, err := ask(e.In, e.Out, question, proposal, yesOrNo)
 	return err == nil && isYes(reply), err

@@ -76,7 +76,10 @@ func Restore(ctx context.Context, flags *setup.Init, file *job.File, by string) 
 	}
 	flags.Config = target.Config
 	r := &restoration{Init: flags, target: target, by: cmp.Or(by, "root"), runs: setup.UnitsThatRun, survey: host.SurveyNetwork, whoHas: host.WhoHas}
-	if err := r.prepare(ctx, file); err != nil {
+	switch err := r.prepare(ctx, file); {
+	case errors.Is(err, setup.ErrNoTerminal):
+		return false, err
+	case err != nil:
 		return false, fmt.Errorf("nothing was changed: %w", err)
 	}
 	stage := host.NewStage(r.cfg, backup.StageName)
