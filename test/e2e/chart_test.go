@@ -99,7 +99,7 @@ func (s *shop) scale(t *testing.T) {
 	if s.hostOfClaim(t, "data-db-1") == home {
 		t.Fatalf("the scheduler has put the new claim on %s, too", home)
 	}
-	s.followAdvice(t, "volume protect shop --on "+s.hostOfClaim(t, "data-db-1")) // Replicas are gathered only on request.
+	s.followAdvice(t, "status", "volume protect shop --on "+s.hostOfClaim(t, "data-db-1")) // Replicas are gathered only on request.
 	s.waitShopProtected(t, 3)
 	s.check(t)
 }
@@ -157,15 +157,15 @@ func (s *shop) reinstall(t *testing.T) {
 func (s *shop) gatherUploads(t *testing.T) api.App {
 	t.Helper()
 	if s.hostOfClaim(t, "uploads") != s.hostOfClaim(t, "data-db-0") {
-		s.followAdvice(t, "volume protect shop")
+		s.followAdvice(t, "volume", "volume protect shop") // While a claim lacks its earlier data, status advises only on that.
 	}
 	return s.waitShopProtected(t, 3)
 }
 
-// followAdvice types what status advises for claims on several hosts.
-func (s *shop) followAdvice(t *testing.T, advised string) {
+// followAdvice types what a command advises for claims on several hosts.
+func (s *shop) followAdvice(t *testing.T, command, advised string) {
 	t.Helper()
-	s.console.waitPrints(t, "relevo status | tr -s ' \n' ' '", "relevo "+advised+"` brings them together")
+	s.console.waitPrints(t, "relevo "+command+" | tr -s ' \n' ' '", "relevo "+advised+"` brings them together")
 	s.underWrites(t, advised+" -y", "Moves")
 }
 
