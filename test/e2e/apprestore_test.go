@@ -3,6 +3,8 @@
 package e2e
 
 import (
+	"context"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -53,6 +55,11 @@ func TestAppRestore(t *testing.T) {
 		restored := time.Now()
 		n3.waitApp(t, "notes", api.AppRunning, "n1")
 		t.Logf("it runs %.0f s after the restore", time.Since(restored).Seconds())
+		// After two outages of the API, kube-proxy waits up to a minute before it asks for the endpoints again.
+		ok(t, hosts.Until(within(t, 2*time.Minute), "kube-proxy to lead to the new pod", func(ctx context.Context) error {
+			_, err := guest.request(ctx, http.MethodGet, notesURL, "")
+			return err
+		}))
 		guest.reads(t, "fourth", "fourth")
 		guest.reads(t, "", "newest")
 	}

@@ -45,10 +45,11 @@ func fullRunTest(t *testing.T, c *cluster) {
 	// As containerd's logs do, it takes each page that becomes free.
 	const fill = `systemd-run --unit fill sh -c 'while :; do cat /dev/zero >>/run/fill 2>/dev/null; sleep 0.05; done'`
 
+	// Whenever a page is freed, the agent gets a new spare file. So each one is taken.
+	standby.must(t, `systemd-run --unit take sh -c 'while :; do mv --backup=numbered /run/relevo/lease.spare /run/taken 2>/dev/null; sleep 0.2; done'`)
 	standby.must(t, "mount -o remount,size=64M /run; ! cat /dev/zero >>/run/fill")
-	standby.must(t, "mv /run/relevo/lease.spare /run/taken")
 	waitUnready("/run cannot take the lease")
-	standby.must(t, "rm /run/fill")
+	standby.must(t, "rm /run/fill; systemctl stop take")
 	c.waitHealed()
 
 	standby.must(t, fill)

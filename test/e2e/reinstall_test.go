@@ -51,6 +51,7 @@ func TestReinstall(t *testing.T) {
 		shop.uninstall(t)
 		shop.installOn(t, "n3")
 		since := shop.id(t, 0)
+		c.node("n3").waitPrints(t, "cat /var/lib/relevo-apps/ns.shop.shop/data/uploads/id", since) // Until it joins, a claim keeps its own directory.
 		shop.recall(t, earlier, "n3")
 		if aside := c.node("n3").must(t, "cat /var/lib/relevo-apps/ns.shop.shop/aside-*/uploads/id"); aside != since {
 			t.Errorf("%q was set aside, want %q", aside, since)
