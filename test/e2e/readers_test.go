@@ -224,7 +224,7 @@ func TestReaders(t *testing.T) {
 
 // loseBackups has the page add the wiki's data to the backups of a host, and then removes that host.
 func (r readers) loseBackups(t *testing.T, c *bareCluster, writer *node) {
-	writer.must(t, "mkdir /root/saved; relevo backup --nightly --no-start /root/saved || test $? = 3")
+	writer.must(t, "mkdir /root/saved; relevo backup --nightly --no-start --applications=false /root/saved || test $? = 3")
 	r.page.Press("Include the services’ data: " + writer.Name)
 	r.page.Press("Include the services’ data")
 	r.page.See("The backup was written, and read back.")
