@@ -242,7 +242,7 @@ func (t *task) enclose(context.Context) error {
 		if err := t.checkMovable(from, claim.Name); err != nil {
 			return err
 		}
-		if err := removeLeftover(from, to); err != nil {
+		if err := removeLeftovers(from, to); err != nil {
 			return err
 		}
 		if isDir(to) { // A copy has brought the directory of an earlier claim with this name. Set that aside.
@@ -311,7 +311,7 @@ func (t *task) handBackClaim(claim Claim) (string, error) {
 	to := t.host.pathPrefix() + claim.Path
 	switch {
 	case claim.Joining && isDir(to): // Its protection was begun, but the directory has not left its original path.
-		return to, nil
+		return to, removeLeftovers(to, from)
 	case isSymlink(from): // An earlier attempt has moved it, and left this link to its new place.
 		return os.Readlink(from)
 	case !isDir(from): // There is nothing to move.

@@ -33,15 +33,14 @@ func (t *task) moveIn(claim Claim) error {
 	return relocate(from, t.claimDir(claim.Name))
 }
 
-// removeLeftover deletes the link or the stand-in that an interrupted move of the directory from has left at to.
-func removeLeftover(from, to string) error {
-	if isSymlink(to) {
-		return os.Remove(to)
-	}
+// removeLeftovers deletes the stand-in that an interrupted move of the directory from has left beside it, or at to.
+func removeLeftovers(from, to string) error {
 	if _, mounted := mountAt(to); isBareStandIn(to) || (mounted && inodeOf(to) == inodeOf(from)) {
-		return removeStandIn(to)
+		if err := removeStandIn(to); err != nil {
+			return err
+		}
 	}
-	return nil
+	return removeStandIn(sparePath(from))
 }
 
 // oldPathOf returns what the saved record says of a claim on its primary. Without that nothing would mount the stand-in
@@ -70,8 +69,10 @@ func (t *task) exchangeWithStandIn(old OldPath) error {
 		return os.NewSyscallError("mount", unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
 	}
 	prepare := func() error { return t.prepareStandIn(old, spare) }
-	if err := removeStandIn(spare); err != nil { // A step that was killed may have left it.
-		return fmt.Errorf("%w: %w", errNotPrepared, err)
+	if isSymlink(to) { // A move in the other direction has left it.
+		if err := os.Remove(to); err != nil {
+			return err
+		}
 	}
 	err := onDisposableThread(func() error {
 		err := outside()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -72,6 +73,22 @@ func TestInterruptedMoveIsRepeated(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A stand-in that stayed would be a second way to the files, which an owner who tidies up might delete.
+func TestCancelledMoveLeavesNoMount(t *testing.T) {
+	h := newOldPathHost(t)
+	places := []string{sparePath(h.old), h.claimDir(pages.Name)}
+	for _, at := range places {
+		t.Cleanup(func() { ok(t, unmount(at)) })
+		ok(t, errors.Join(os.MkdirAll(h.dataDir(), 0o700), h.prepareStandIn(h.where.Claims[0], at)))
+	}
+	h.where.Claims[0].Leaving = true
+	h.run(HandBack, Args{Claims: []Claim{{Name: pages.Name, Path: pages.Path, Joining: true}}})
+	if slices.ContainsFunc(places, exists) {
+		t.Error("a stand-in is left")
+	}
+	h.saves("first")
 }
 
 func TestDirectoryMovesAlthoughNothingCanBeMounted(t *testing.T) {
