@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -150,26 +151,30 @@ func (r *diskRound) checkHarmless(event func() error) {
 	r.checkSameTerm()
 }
 
-// failBothDisks leaves the master nobody to give way to. It has to keep its control plane, and to go on when its disk is back.
-// A read need not be answered before that. It waits behind a write that no disk has stored, and a hung etcd does not even
-// tell its revision: an answer could show a write that is then lost. But the read must not be refused.
+// failBothDisks leaves the master nobody to give way to. It has to keep answering, and to write when its disk is back.
+// An etcd that hangs in a commit tells no revision, so an answer could show a write that is then lost. There a read is
+// held, and has to be answered when the disk is back.
 func (r *diskRound) failBothDisks() {
 	ok(r.t, r.standby.DropCard())
 	r.waitFailedDisk(r.standby)
 	r.waitWrites()
 	ok(r.t, r.master.HangCard())
 	r.voter().waitUntil(r.t, "to report the master's disk", func(s api.Status) bool { return strings.Contains(fmt.Sprint(failedDisks(s)), r.master.Name) })
-	client := r.client(r.outsider(), 2*time.Minute)
-	read := make(chan error, 1)
-	go func() {
-		_, err := client.List(r.t.Context(), metav1.ListOptions{ResourceVersion: "0"})
-		read <- err
-	}()
 	r.sleep(r.t, 12*time.Second) // two leases, after which a fence would have acted
-	ok(r.t, r.master.ThawCard())
-	if err := <-read; err != nil {
-		r.t.Errorf("a read from the cache has not outlasted the hung disk: %v", err)
+	client := r.client(r.outsider(), time.Minute)
+	var reading sync.WaitGroup
+	reading.Go(func() {
+		if _, err := client.List(r.t.Context(), metav1.ListOptions{ResourceVersion: "0"}); err != nil {
+			r.t.Errorf("the master no longer answers from its cache: %v", err)
+		}
+	})
+	defer reading.Wait()
+	if r.onEtcd {
+		r.sleep(r.t, 6*time.Second) // for which the read is held
+	} else {
+		reading.Wait()
 	}
+	ok(r.t, r.master.ThawCard())
 	r.waitWrites()
 	r.repairDisk(r.standby)
 }

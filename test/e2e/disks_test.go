@@ -86,6 +86,7 @@ func onCards(o options) options {
 type diskRound struct {
 	*cluster
 	files           planeFiles
+	onEtcd          bool
 	rand            *rand.Rand
 	writers         writers
 	master, standby *node
@@ -110,7 +111,7 @@ func (o options) files() planeFiles {
 // beginDiskRound starts writers on a healed cluster, and returns at a random moment.
 func (c *cluster) beginDiskRound(o options, random *rand.Rand) *diskRound {
 	const healthPeriod = 10 * time.Second
-	r := &diskRound{cluster: c, files: o.files(), rand: random}
+	r := &diskRound{cluster: c, files: o.files(), onEtcd: o.etcd || o.kubeadm, rand: random}
 	r.startWriting()
 	c.sleep(c.t, time.Duration(random.Int64N(int64(healthPeriod))))
 	r.master = c.waitHealed()
