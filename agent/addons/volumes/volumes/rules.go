@@ -13,7 +13,7 @@ import (
 // keep their states, and the next attempt continues from there.
 const (
 	StepDetach   = "detach"    // waits until the namespace has handed back the claims that a service inherits
-	StepEnclose  = "enclose"   // moves the directories of joining claims into the data, and leaves links
+	StepEnclose  = "enclose"   // moves the directories of joining claims into the data, and leaves stand-ins
 	StepBind     = "bind"      // replaces their PersistentVolumes by ones that follow the data
 	StepHandBack = "hand-back" // moves the directories of leaving claims out of the data, and leaves links
 	StepUnbind   = "unbind"    // gives those claims ordinary PersistentVolumes again

@@ -264,10 +264,8 @@ func (t *task) enclose(context.Context) error {
 // relocate moves a directory and leaves a link to it, in one atomic step. So the old path leads to the files at every
 // moment, also after a power cut, and running pods keep their mounts.
 func relocate(from, to string) error {
-	if isSymlink(to) { // An interrupted attempt, or a move in the other direction, has left it.
-		if err := os.Remove(to); err != nil {
-			return err
-		}
+	if err := removeLink(to); err != nil {
+		return err
 	}
 	// The link points at itself only until the exchange puts it at the old path.
 	if err := os.Symlink(to, to); err != nil {
@@ -280,6 +278,14 @@ func relocate(from, to string) error {
 		return errors.Join(fmt.Errorf("move %s to %s: %w", from, to, err), os.Remove(to))
 	}
 	return errors.Join(durable.Sync(filepath.Dir(to)), durable.Sync(filepath.Dir(from)))
+}
+
+// removeLink deletes the link that an interrupted move, or one in the other direction, has left at a destination.
+func removeLink(to string) error {
+	if !isSymlink(to) {
+		return nil
+	}
+	return os.Remove(to)
 }
 
 // handBack moves the directory of one claim out of the data directory, and returns its new path.

@@ -62,20 +62,12 @@ func (t *task) exchangeWithStandIn(old OldPath) error {
 	from := t.host.pathPrefix() + old.Path
 	to := t.claimDir(old.Name)
 	spare := sparePath(from)
-	outside := func() error {
-		if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
-			return os.NewSyscallError("unshare", err)
-		}
-		return os.NewSyscallError("mount", unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
-	}
 	prepare := func() error { return t.prepareStandIn(old, spare) }
-	if isSymlink(to) { // A move in the other direction has left it.
-		if err := os.Remove(to); err != nil {
-			return err
-		}
+	if err := removeLink(to); err != nil {
+		return err
 	}
 	err := onDisposableThread(func() error {
-		err := outside()
+		err := enterPrivateMounts()
 		if err == nil {
 			err = onDisposableThread(prepare) // Another thread is in the host's namespace.
 		}
@@ -91,9 +83,17 @@ func (t *task) exchangeWithStandIn(old OldPath) error {
 		return nil
 	})
 	if err != nil {
-		return errors.Join(err, removeStandIn(spare), removeStandIn(to), t.host.setStandIn(old.Path, nil))
+		return errors.Join(err, removeLeftovers(from, to), t.host.setStandIn(old.Path, nil))
 	}
 	return errors.Join(durable.Sync(filepath.Dir(to)), durable.Sync(filepath.Dir(from)))
+}
+
+// enterPrivateMounts gives this thread a mount namespace that gets none of the host's later mounts.
+func enterPrivateMounts() error {
+	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
+		return os.NewSyscallError("unshare", err)
+	}
+	return os.NewSyscallError("mount", unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
 }
 
 // prepareStandIn makes the stand-in of an old path at spare, for the host and all onlookers, and stores what it needs
