@@ -14,8 +14,9 @@ gotest = $(gotest_cached) -count 1
 # $(call verdict,NAMES) judges these records together. With SKIPS=FILE any skip that is not in the file fails.
 verdict = go run ./test/verdict -skips '$(SKIPS)' $(if $(filter labs,$(1)),-passes '$(PASSES)' -tree "$$(test/tree)") $(patsubst %,$(RESULTS)/%.json,$(1))
 as_root = @[ $$(id -u) = 0 ] || { echo 'Debian hosts run as containers, which needs root. Type the command again, and before it: sudo env PATH="$$PATH"' >&2; exit 1; }
+chosen = $(SHARD)$(FEATURE)$(filter-out .,$(RUN))
 # Slow tests leave themselves out, unless a shard, a feature or a name chooses them.
-short = $(if $(SLOW)$(SHARD)$(FEATURE)$(filter-out .,$(RUN)),,-short)
+short = $(if $(SLOW)$(chosen),,-short)
 
 # Compiler, linters and tests spend less time on garbage. Programs on hosts do not get this.
 test test-agents vet lint race race-core race-build armv6 bits32 prepare programs pages labs: export GOGC = 300
@@ -84,7 +85,7 @@ labs:
 	@tree=$$(test/tree); run=$(if $(filter-out .,$(RUN)),'$(RUN)'$(if $(SHARD)$(FEATURE),$(error give RUN alone)),$$(go run ./test/verdict -choose -shard '$(SHARD)' -features '$(FEATURE)')); \
 		$(call gotest,$@) $(short) -tags e2e -parallel $(LABS) -timeout $(if $(short),60m,12h) -run "$$run" ./test/e2e || failed=1; \
 		go run ./test/verdict -save -passes '$(PASSES)' -tree "$$tree" $(if $(findstring /,$(RUN))$(FAULT)$(EVENTS)$(KINDS),-partial) $(RESULTS)/$@.json; exit $${failed:-0}
-e2e: $(if $(filter nohosts,$(SHARD)),race programs,$(if $(short),programs pages) labs) ## the tests on hosts and with real programs (root); SHARD=, FEATURE= or RUN= chooses
+e2e: $(if $(filter nohosts,$(SHARD)),race programs,$(if $(chosen),,programs pages) labs) ## the tests on hosts and with real programs (root); SHARD=, FEATURE= or RUN= chooses
 	@$(call verdict,$^)
 test-arm: ## emulated ARMv6, ARMv7 and arm64 boards install the package and join; the last becomes the master (root)
 test-machine: ## an emulated Debian 13 is master and host of a volume, and runs labs in cgroup v2 (root)
