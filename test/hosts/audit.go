@@ -12,7 +12,7 @@ import (
 )
 
 // Audit records which hosts run the control plane. It samples the cgroups of the units from outside
-// every few milliseconds, on one clock. A frozen host counts as not running. A host that has lost its lease may run beside
+// every 50 ms, on one clock. A frozen host counts as not running. A host that has lost its lease may run beside
 // the next master, as long as its API takes no connection.
 type Audit struct {
 	units []string
@@ -37,7 +37,8 @@ type Span struct {
 	Frozen   bool          // the span began or ended with the host frozen or thawed
 }
 
-const auditEvery = 10 * time.Millisecond
+// auditEvery is far below the time that a control plane needs to start. A sample costs half a millisecond.
+const auditEvery = 50 * time.Millisecond
 
 // Audit starts an audit of the units. The caller ends it with Stop.
 func (l *Lab) Audit(units ...string) *Audit {
@@ -95,7 +96,7 @@ func (a *Audit) checkSilent(h *Host) {
 	if j < 0 || a.heard[i] {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 5*auditEvery) // a kernel answers at once, or has dropped the packet
+	ctx, cancel := context.WithTimeout(context.Background(), auditEvery) // a kernel answers at once, or has dropped the packet
 	defer cancel()
 	conn, err := h.DialContext(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", APIPort))
 	if err != nil {

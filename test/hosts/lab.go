@@ -285,7 +285,7 @@ func (l *Lab) addHost(ctx context.Context, name string) (*Host, error) {
 			return nil, err
 		}
 	}
-	return h, h.writeIdentity(ctx)
+	return h, errors.Join(h.writeIdentity(ctx), h.saveProcessors(ctx))
 }
 
 // Boot switches hosts on, or all without arguments, and waits until systemd has started their

@@ -1,0 +1,6 @@
+//go:build bench
+
+package hosts
+
+// measures is true in benchmarks.
+const measures = true
