@@ -47,20 +47,21 @@ func TestOwnersRules(t *testing.T) {
 	})
 }
 
-// pullUnderQuotas tightens the rules of the wiki's namespace step by step. Each step needs another pod that pulls.
+// pullUnderQuotas tightens the rules of the wiki's namespace step by step. Each step needs another pod that pulls,
+// and another target, since a protect that changes nothing pulls nothing.
 func (c *bareCluster) pullUnderQuotas(t *testing.T) {
 	const quotas = wikiPath + "/resourcequotas"
-	for i, step := range []struct{ path, spec, counted, namespace string }{
-		{quotas, `"hard": {"requests.cpu": "1", "limits.memory": "100Mi"}`, `"used":{"limits.memory"`, "wiki"},
-		{wikiPath + "/limitranges", `"limits": [{"type": "Container", "min": {"cpu": "10m"}, "max": {"memory": "50Mi"}}]`, `"limits"`, "wiki"},
-		{quotas, `"hard": {"pods": "1"}`, `"used":{"pods":"1"}`, "kube-system"},
+	for i, step := range []struct{ path, spec, counted, target, namespace string }{
+		{quotas, `"hard": {"requests.cpu": "1", "limits.memory": "100Mi"}`, `"used":{"limits.memory"`, "n3", "wiki"},
+		{wikiPath + "/limitranges", `"limits": [{"type": "Container", "min": {"cpu": "10m"}, "max": {"memory": "50Mi"}}]`, `"limits"`, "n1", "wiki"},
+		{quotas, `"hard": {"pods": "1"}`, `"used":{"pods":"1"}`, "n3", "kube-system"},
 	} {
 		name := fmt.Sprint("rule-", i)
 		c.kubeDo(t, http.MethodPost, step.path, fmt.Sprintf(`{"metadata": {"name": %q}, "spec": {%s}}`, name, step.spec))
 		c.waitObject(t, step.path+"/"+name, step.counted, true)
 		events := "/api/v1/namespaces/" + step.namespace + "/events"
 		c.kubeDo(t, http.MethodDelete, events, "")
-		out, err := c.nodes[0].Script(within(t, 5*time.Minute), "relevo volume protect wiki -y --copy-on n3 2>&1")
+		out, err := c.nodes[0].Script(within(t, 5*time.Minute), "relevo volume protect wiki -y --copy-on "+step.target+" 2>&1")
 		if err != nil || strings.Contains(out, "has not fetched") {
 			t.Errorf("with %s: %v\n%s", step.spec, err, out)
 		}
