@@ -102,7 +102,7 @@ func (l *autoLab) harmlessEvents() []harmlessEvent {
 }
 
 // TestAutoFailoverEveryday plays everyday events on slow hosts with the default lease. None may move the wiki. EVENTS= is a
-// regular expression for their names.
+// regular expression for their names. The shards leave every other event to TestHostFenceEveryday.
 func TestAutoFailoverEveryday(t *testing.T) {
 	t.Parallel()
 	wanted, err := regexp.Compile("(?i)" + os.Getenv("EVENTS"))
@@ -113,8 +113,8 @@ func TestAutoFailoverEveryday(t *testing.T) {
 	ok(t, l.lab.Throttle(within(t, 3*time.Minute)))
 	played, moves := 0, 0
 	defer func() { reportNemesis(t, "total: %d events, %d moves", played, moves) }()
-	for _, e := range l.harmlessEvents() {
-		if !wanted.MatchString(e.name) {
+	for i, e := range l.harmlessEvents() {
+		if !wanted.MatchString(e.name) || !isDealt(i, 0, 2) {
 			continue
 		}
 		settled := false

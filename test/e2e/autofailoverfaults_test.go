@@ -154,7 +154,7 @@ func TestAutoFailoverFaults(t *testing.T) {
 	t.Parallel()
 	wanted, err := regexp.Compile(os.Getenv("FAULT"))
 	ok(t, err)
-	seed, n := faultSeed(), rounds(50)
+	seed, n := faultSeed(), randomRounds(2, 50)
 	reportNemesis(t, "%d rounds, SEED=%d", n, seed)
 	results := make([]*autoResult, n)
 	var drawn atomic.Int64
@@ -182,7 +182,7 @@ func TestAutoFailoverFaults(t *testing.T) {
 			reportNemesis(t, "%03d in %.0f s: %s: %+v", round, time.Since(begin).Seconds(), plan, *r)
 		}
 	}
-	for range min(n, 4) {
+	for range min((n+4)/5, 4) { // A set-up costs as much as two rounds.
 		t.Run("lab", func(t *testing.T) {
 			t.Parallel()
 			for before := int64(-1); drawn.Load() > before && drawn.Load() < int64(n); { // a set-up that fails is not repeated for ever

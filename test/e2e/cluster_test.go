@@ -23,9 +23,6 @@ import (
 
 const version = "0.1.0"
 
-// slow is set by SLOW=1, as in `make test-all`. Then tests play more rounds, and clients write as fast as they can.
-var slow = os.Getenv("SLOW") != ""
-
 // node is a host with relevo.
 type node struct{ *hosts.Host }
 

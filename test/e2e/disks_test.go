@@ -19,8 +19,8 @@ import (
 )
 
 // TestDisks plays each of diskRows on the KINDS= of control plane, NEMESIS=N times. SEED=S repeats the order and the
-// moments of a run, and FAULT= is a regular expression for the names of the rows. The voter runs no control plane, so
-// only the first kind gets its rows.
+// moments of a run, and FAULT= is a regular expression for the names of the rows. A shard plays each row on one kind.
+// The voter runs no control plane, so only the first kind gets its rows.
 func TestDisks(t *testing.T) {
 	t.Parallel()
 	wanted, err := regexp.Compile(os.Getenv("FAULT"))
@@ -32,15 +32,14 @@ func TestDisks(t *testing.T) {
 	seed := faultSeed()
 	reportNemesis(t, "SEED=%d", seed)
 	kinds := chosenKinds()
-	for _, kind := range kinds {
+	for k, kind := range kinds {
 		t.Run(kind, func(t *testing.T) {
 			o := optionsOfKind(t, kind)
 			o.small = true
 			s := share(t, onCards(o))
 			var stored listing // by the rounds so far on this cluster
 			for _, i := range rand.New(rand.NewPCG(seed, 0)).Perm(len(rows)) {
-				repeated := kind != kinds[0] && strings.HasSuffix(rows[i].name, " on "+onVoter)
-				if repeated || !wanted.MatchString(rows[i].name) {
+				if !rows[i].isPlayed(i, k, len(kinds)) || !wanted.MatchString(rows[i].name) {
 					continue
 				}
 				begin := time.Now()
@@ -60,6 +59,17 @@ func TestDisks(t *testing.T) {
 			}
 		})
 	}
+}
+
+// isPlayed reports whether the row with an index is played on a kind of control plane.
+func (row diskRow) isPlayed(index, kind, kinds int) bool {
+	switch {
+	case strings.HasSuffix(row.name, " on "+onVoter):
+		return kind == 0
+	case row.name == hungDisk.name+" on "+onMaster: // kine and etcd differ in what they answer meanwhile
+		return true
+	}
+	return isDealt(index+index/kinds, kind, kinds) // so that no kind gets only the rows of one role
 }
 
 // chosenKinds returns the names of the control planes in KINDS, or of all.

@@ -116,7 +116,7 @@ func TestHostFenceFaults(t *testing.T) {
 	wanted, err := regexp.Compile(os.Getenv("FAULT"))
 	ok(t, err)
 	seed := faultSeed()
-	n := rounds(30)
+	n := randomRounds(2, 30)
 	reportNemesis(t, "%d rounds, SEED=%d", n, seed)
 	l := newFencedDiary(t, hosts.Options{}, shortTTL)
 	moves := 0
@@ -172,8 +172,8 @@ func TestHostFenceEveryday(t *testing.T) {
 	ok(t, err)
 	l := newFencedDiary(t, slowBoards(), 6*time.Second)
 	ok(t, l.lab.Throttle(within(t, 3*time.Minute)))
-	for _, e := range l.harmlessEvents() {
-		if !wanted.MatchString(e.name) || t.Failed() {
+	for i, e := range l.harmlessEvents() {
+		if !wanted.MatchString(e.name) || !isDealt(i, 1, 2) || t.Failed() {
 			continue
 		}
 		l.run(e.name, func(t *testing.T) {

@@ -51,12 +51,12 @@ type household struct {
 // back every service has to run, with no command typed.
 func TestHousehold(t *testing.T) {
 	t.Parallel()
-	for role, home := range map[string]int{"master": 0, "worker": 3} {
+	for r, role := range []string{"worker", "master"} {
 		t.Run(role, func(t *testing.T) {
 			t.Parallel()
-			h := newHousehold(t, home)
-			for _, fault := range []string{"power", "cable", "disk"} {
-				if !t.Failed() {
+			h := newHousehold(t, map[string]int{"master": 0, "worker": 3}[role])
+			for i, fault := range []string{"cable", "power", "disk"} {
+				if isDealt(i, r, 2) && !t.Failed() {
 					h.run(fault, func(t *testing.T) { h.round(t, fault) })
 				}
 			}

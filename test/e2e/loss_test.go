@@ -5,9 +5,7 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -15,17 +13,6 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/hosts"
 )
-
-// rounds returns how often a test repeats its fault: once, or inSlowTier times, or as NEMESIS=N says.
-func rounds(inSlowTier int) int {
-	if n, err := strconv.Atoi(os.Getenv("NEMESIS")); err == nil && n > 0 {
-		return n
-	}
-	if slow {
-		return inSlowTier
-	}
-	return 1
-}
 
 // clients write during a round of TestLoss: eight to kine, 400 times a second, and one to the API
 // server, to see when that works again.

@@ -22,7 +22,7 @@ import (
 // since the agents of all labs see the machine's count of OOM kills.
 func TestNemesis(t *testing.T) {
 	kinds := chosenKinds()
-	seed, n := faultSeed(), rounds(12)
+	seed, n := faultSeed(), randomRounds(3, 12)
 	reportNemesis(t, "%d rounds, SEED=%d", n, seed)
 	results := make([][]roundResult, len(kinds))
 	t.Cleanup(func() {

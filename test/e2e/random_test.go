@@ -30,7 +30,7 @@ func TestSingleFaults(t *testing.T) {
 	}
 	r := rand.New(rand.NewPCG(seed, 0))
 	var list []nemesis
-	n := rounds(len(from))
+	n := randomRounds(6, len(from))
 	for len(list) < n {
 		for _, i := range r.Perm(len(from)) {
 			list = append(list, from[i])
