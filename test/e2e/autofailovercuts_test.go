@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"testing"
@@ -42,13 +43,19 @@ echo '"name":"`+name+`"' >/run/hold`)
 func (n *node) waitHeld(t *testing.T)    { n.waitPrints(t, "ls /run/held || true", "held") }
 func (n *node) releaseStep(t *testing.T) { n.must(t, "rm /run/hold") }
 
-// beginOnWiki gives an order, and does not wait for its work.
-func (n *node) beginOnWiki(t *testing.T, verb api.Verb) {
+// beginOn gives an order for a protected namespace, and does not wait for its work.
+func (n *node) beginOn(ctx context.Context, namespace string, verb api.Verb, spec api.AppSpec) error {
 	client, err := n.agent()
-	ok(t, err)
+	if err != nil {
+		return err
+	}
 	defer client.Close()
-	_, err = client.Do(stepContext(t), api.Order{Verb: verb, To: api.NamespaceApp("wiki"), App: &api.AppSpec{}})
-	ok(t, err)
+	_, err = client.Do(ctx, api.Order{Verb: verb, To: api.NamespaceApp(namespace), App: &spec})
+	return err
+}
+
+func (n *node) beginOnWiki(t *testing.T, verb api.Verb) {
+	ok(t, n.beginOn(stepContext(t), "wiki", verb, api.AppSpec{}))
 }
 
 // armedApart returns the roles once the master is neither the wiki's host nor its second one.

@@ -159,8 +159,9 @@ func (h *household) arm(t *testing.T, text string) {
 	h.waitMasterOnAll(5*time.Minute, "", 0, true)
 	h.makeMaster(t, h.nodes[0])
 	h.waitAll(t, "all to be at home", func(s homeService, a api.App) bool {
-		if a.Board != h.home.Name { // The command would wait for the pod that crashes.
-			h.second.must(t, "timeout 5 relevo volume move "+s.name+" -y --to "+h.home.Name+" || true")
+		if a.Board != h.home.Name && (a.Work == nil || a.Work.Verb != api.VerbAppMove) {
+			// The command would wait for the pod that crashes. A refused order is given again.
+			t.Logf("%s is ordered home: error %v", s.name, h.second.beginOn(stepContext(t), s.name, api.VerbAppMove, api.AppSpec{On: h.home.Name}))
 		}
 		return a.Board == h.home.Name
 	})
