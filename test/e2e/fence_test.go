@@ -210,7 +210,7 @@ func (c *cluster) waitDown(n *node, unit string) error {
 // if it is disturbed.
 func (c *cluster) controlPlaneState(n *node) string {
 	c.t.Helper()
-	out, err := n.Run(stepContext(c.t), "systemctl", "show", "--property=MainPID,NRestarts,ActiveState", "kube-apiserver.service", "kine.service")
+	out, err := n.Run(stepContext(c.t), "systemctl", "show", "--property=MainPID,NRestarts,ActiveState", "kube-apiserver.service", "kine.service", hosts.K3sUnit)
 	ok(c.t, err)
 	return out
 }

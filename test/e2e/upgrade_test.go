@@ -14,12 +14,12 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-// TestUpgrade upgrades a cluster of the latest release host by host. It also upgrades one of each older
-// release with stopped agents, which proves that their stored data opens.
+// TestUpgrade upgrades a cluster of the latest release host by host. It also upgrades one of each release without
+// `relevo volume`, with stopped agents, which proves that their stored data opens. TestVolumesUpgrade has the others.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	t.Run(hosts.Releases[hosts.LatestRelease], rollingUpgradeTest)
-	runOldReleases(t, "0.0.1", stoppedUpgradeTest)
+	runOldReleases(t, "0.0.1", firstWithVolumes, stoppedUpgradeTest)
 }
 
 // rollingUpgradeTest moves the mastership during the upgrade, under writes. Old standbys have to follow a new master
@@ -77,26 +77,43 @@ func rollingUpgradeTest(t *testing.T) {
 	n4.must(t, "apt-get install -y --reinstall /root/relevo.deb")
 }
 
-// stoppedUpgradeTest has a cluster whose master has changed once, so that there is a history, and a former master
-// among the standbys. No request may fail from the refusal of apt to the end of the upgrade.
 func stoppedUpgradeTest(t *testing.T, release string) {
 	old := releasedDeb(t, release)
 	debFile(t, version) // The compiler must not take the processors from running hosts.
 	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true})}
 	c.setUp(options{ttl: longLease, noKey: release < "0.0.3"}, old)
-	master, voter := c.nodes[1], c.voter()
-	early := c.startPatientWriter()
-	early.waitFor(t, 100, time.Minute)
-	early.end()
-	voter.waitSwitchoverPossible(t, master.Name)
-	voter.must(t, "relevo switchover --to "+master.Name)
-	c.waitReady(2*time.Minute, master.Name, 2)
-	c.waitStandby(2*time.Minute, "n1")
-	c.waitStandby(2*time.Minute, "n3")
-	master.copyPackages(t, old, "relevo", "relevo-web")
+	master := c.nodes[1]
+	early := c.changeOldMaster(t, master)
+	checkSuccessor := c.upgradeOldRelease(t, release, master, "/etc/kubernetes/pki/ca.crt")
+	c.waitStandbys(master)
+	checkSuccessor(c.failOverByPowerCut(master, 3))
+	c.checkNothingLost(early)
+}
+
+// changeOldMaster gives a cluster of an old release some writes, a history, and a former master among its standbys.
+func (c *cluster) changeOldMaster(t *testing.T, to *node) (ended *writer) {
+	w := c.startPatientWriter()
+	w.waitFor(t, 100, time.Minute)
+	w.end()
+	c.voter().waitSwitchoverPossible(t, to.Name)
+	c.voter().must(t, "relevo switchover --to "+to.Name)
+	c.waitReady(2*time.Minute, to.Name, 2)
+	for _, n := range c.nodes[:3] {
+		if n != to {
+			c.waitStandby(2*time.Minute, n.Name)
+		}
+	}
+	return w
+}
+
+// upgradeOldRelease upgrades that cluster with stopped agents. No request may fail from the refusal of apt to the end,
+// and history, replicas and keys have to stay. checkSuccessor is for the master after the next failover.
+func (c *cluster) upgradeOldRelease(t *testing.T, release string, master *node, kubernetesCA string) (checkSuccessor func(*node)) {
+	voter := c.voter()
+	master.copyPackages(t, releasedDeb(t, release), "relevo", "relevo-web")
 	master.must(t, "cd /root; apt install -y ./relevo*.deb")
 
-	const keys = "md5sum /etc/relevo/gossip.key /etc/kubernetes/pki/ca.crt"
+	keys := "md5sum /etc/relevo/gossip.key " + kubernetesCA
 	keysBefore := master.must(t, keys)
 	historyBefore := voter.changesOfMaster(t)
 	controlPlane := c.controlPlaneState(master)
@@ -108,11 +125,10 @@ func stoppedUpgradeTest(t *testing.T, release string) {
 	}
 	c.upgradeStopped(t)
 	checkConverted()
-	c.waitStandbys(master)
 	c.goesOn(w, "the upgrade", 2)
 	c.checkUndisturbed(t, master, controlPlane)
 	c.checkNothingLost(w)
-	c.waitReady(2*time.Minute, master.Name, 2)
+	c.waitReady(3*time.Minute, master.Name, 2)
 	for _, n := range c.nodes {
 		if history := n.changesOfMaster(t); len(history) != 2 || !slices.Equal(history, historyBefore) {
 			t.Errorf("%s has the history %q, which was %q", n.Name, history, historyBefore)
@@ -123,12 +139,11 @@ func stoppedUpgradeTest(t *testing.T, release string) {
 		}
 	}
 	voter.must(t, "relevo replica verify")
-
-	next := c.failOverByPowerCut(master, 3)
-	c.checkNothingLost(early)
-	c.checkNothingLost(w)
-	if keysNow := next.must(t, keys); keysNow != keysBefore {
-		t.Errorf("the new master has the keys\n%s\nand the old one had\n%s", keysNow, keysBefore)
+	return func(next *node) {
+		c.checkNothingLost(w)
+		if keysNow := next.must(t, keys); keysNow != keysBefore {
+			t.Errorf("the new master has the keys\n%s\nand the old one had\n%s", keysNow, keysBefore)
+		}
 	}
 }
 

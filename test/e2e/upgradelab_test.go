@@ -29,11 +29,14 @@ func releasedDeb(t *testing.T, version string) string {
 	return deb
 }
 
-// runOldReleases runs a subtest, named by the commit, for each release from first up to the one before the latest.
+// firstWithVolumes is the first release that has `relevo volume`.
+const firstWithVolumes = "0.0.4"
+
+// runOldReleases runs a subtest, named by the commit, for each release from first up to the one before end.
 // .ci/run leaves them to a shard.
-func runOldReleases(t *testing.T, first string, test func(t *testing.T, release string)) {
+func runOldReleases(t *testing.T, first, end string, test func(t *testing.T, release string)) {
 	for _, release := range slices.Sorted(maps.Keys(hosts.Releases)) {
-		if release >= first && release != hosts.LatestRelease {
+		if release >= first && release < end {
 			t.Run(hosts.Releases[release], func(t *testing.T) {
 				short.LeaveOut(t)
 				t.Parallel()

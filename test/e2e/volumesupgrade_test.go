@@ -16,7 +16,7 @@ import (
 func TestVolumesUpgrade(t *testing.T) {
 	t.Parallel()
 	t.Run(hosts.Releases[hosts.LatestRelease], rollingVolumesTest)
-	runOldReleases(t, "0.0.4", stoppedVolumesTest)
+	runOldReleases(t, firstWithVolumes, hosts.LatestRelease, stoppedVolumesTest)
 }
 
 // rollingVolumesTest copies, moves and fails over from each release to the other, while a client writes to the API.
@@ -88,17 +88,18 @@ func (l *autoLab) failOverByCable(t *testing.T, host, second *node) {
 }
 
 // stoppedVolumesTest has an old release protect a namespace and install an application. Both have to run on through the
-// upgrade. Afterwards their records, copies and backups have to work.
+// upgrade. Afterwards the replicas, and their records, copies and backups have to work.
 func stoppedVolumesTest(t *testing.T, release string) {
 	const database = wikiData + "/media-wiki-0/db"
 	old := releasedDeb(t, release)
 	debFile(t, version) // The compiler must not take the processors from running hosts.
 	// The hosts have disks of their own: on one that is four fifths full, only five copies are kept.
 	c := newBareClusterOf(t, old, hosts.Options{CardMB: 6000, Apps: true})
-	n1, n2, n3, n4 := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3]
+	n2, n3, n4 := c.nodes[1], c.nodes[2], c.nodes[3]
 	c.settings = "lease_ttl: " + longLease.String()
 	c.deployWithProvisioner(t)
 	c.endRehearsals(t)
+	early := c.changeOldMaster(t, n2)
 	c.createWiki(t, n2, hosts.RealK3s() != "")
 	n4.putNotes(t, "notes")
 	guest := c.visitor("guest", n4.installs(t, "notes --on n2 --copy-on n3")[0])
@@ -146,17 +147,17 @@ func stoppedVolumesTest(t *testing.T, release string) {
 
 	t.Log("the upgrade")
 	process := n2.wikiProcess(t)
-	n2.checkUpgradeRefused(t, "relevo")
-	c.upgradeStopped(t)
-	c.waitReady(3*time.Minute, n1.Name, 0)
+	checkSuccessor := c.upgradeOldRelease(t, release, n2, hosts.K3sDir+"/server/tls/server-ca.crt")
 	serves(n2, "later")
 	if now := n2.wikiProcess(t); now != process {
 		t.Errorf("the wiki is process %s, and was %s", now, process)
 	}
 	n2.checkMirror(t, "later") // The old release has left only a link at the claim's old path.
 
-	t.Log("a failover to the old release's newest copy")
+	t.Log("a failover to the old release's replica, and to its newest copy")
 	c.powerOff(n2)
+	checkSuccessor(c.node(c.waitMaster(3*time.Minute, "", 3).Master.Node))
+	c.checkNothingLost(early)
 	n4.waitApp(t, "notes", api.AppWaiting, "n2")
 	n4.repeat(t, "lost n2", afterOutage)
 	serves(n3, "later")
