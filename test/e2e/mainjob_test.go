@@ -25,8 +25,8 @@ func (n *node) checkImports(t *testing.T, want int) {
 	}
 }
 
-// TestMainJob types the four lines of the README, installs Gitea, cuts the master's power and upgrades k3s. It is meant for
-// RELEVO_K3S and RELEVO_K3S_NEXT. The stand-in has neither flannel nor CoreDNS.
+// TestMainJob types the four lines of the README, installs Gitea on the page, cuts the master's power, upgrades k3s, and
+// loses Gitea's host. It is meant for RELEVO_K3S and RELEVO_K3S_NEXT. The stand-in has neither flannel nor CoreDNS.
 func TestMainJob(t *testing.T) {
 	t.Parallel()
 	c := newBareCluster(t, hosts.Options{Apps: true})
@@ -38,6 +38,7 @@ func TestMainJob(t *testing.T) {
 	}
 	n1.k3sSettings(t, ofServer)
 	c.found(t, n2, n3, n4)
+	n4.startCloudyRing(t, n3)
 	n4.runsJob(t, "deploy k3s --yes --voter n4"+atVIP, func() {})
 	var err error
 	c.kube, err = n1.K3sAdmin(stepContext(t))
@@ -46,8 +47,10 @@ func TestMainJob(t *testing.T) {
 
 	t.Log("Gitea, and a pod on another host that finds it by name")
 	c.installPackage(n4, "relevo-apps")
-	login := n4.installs(t, "gitea --plain --on n2 --copy-on n3")
-	owner := c.visitor(login[0], login[1])
+	b := c.openPage(t, n4)
+	owner := c.installGiteaOnPage(t, b, n2)
+	n4.waitPrints(t, "avahi-browse -rpkt _http._tcp", ";gitea.local;"+hosts.VIP+";30081;")
+	n4.waitInRing(t, `"i":"`+hosts.VIP+`","p":"30081"`)
 	ok(t, owner.giteaCreate(t.Context(), "thesis"))
 	works := func() {
 		t.Helper()
@@ -113,6 +116,10 @@ func TestMainJob(t *testing.T) {
 		expected = []string{"a failover to this host is an upgrade"}
 	}
 	c.waitNoProblems(expected...)
+
+	t.Log("the power of Gitea's host is cut")
+	c.loseGiteaOnPage(t, b, n2, works)
+	n4.waitPrints(t, "avahi-resolve -4n gitea.local", hosts.VIP)
 }
 
 // runPod starts a pod on a host, and waits until a command has succeeded in it.

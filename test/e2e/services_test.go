@@ -5,6 +5,7 @@ package e2e
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -216,4 +217,25 @@ func TestServices(t *testing.T) {
 		ok(t, n1.PowerCut(stepContext(t)))
 		c.waitListed("Shop", "n1", "gone", n2, n3, n4)
 	})
+}
+
+// waitInRing waits until Cloudy's Serf on a host has a service with a text.
+func (n *node) waitInRing(t *testing.T, text string) {
+	t.Helper()
+	ok(t, hosts.Until(within(t, 2*time.Minute), "the ring to carry "+text, func(ctx context.Context) error {
+		out, err := n.Run(ctx, "/usr/local/bin/serf", "members", "-format=json")
+		var ring struct {
+			Members []struct{ Tags map[string]string }
+		}
+		if err = errors.Join(err, json.Unmarshal([]byte(out), &ring)); err != nil {
+			return err
+		}
+		for _, m := range ring.Members {
+			out += "\n" + filter(t, m.Tags["services"], "base64 -d | bunzip2")
+		}
+		if !strings.Contains(out, text) {
+			return fmt.Errorf("it carries %q", out)
+		}
+		return nil
+	}))
 }
