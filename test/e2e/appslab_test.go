@@ -138,7 +138,7 @@ func (n *node) waitAppIs(t *testing.T, name, what string, is func(api.App) bool)
 // kubeDo calls the API as an administrator with kubectl would.
 func (c *cluster) kubeDo(t *testing.T, method, path, body string) string {
 	t.Helper()
-	client, err := rest.HTTPClientFor(c.restConfig(hosts.VIP, c.lab.Host("n4"), 10*time.Second))
+	client, err := rest.HTTPClientFor(c.restConfig(hosts.VIP, c.lab.Host("n4"), time.Minute))
 	ok(t, err)
 	r, err := http.NewRequestWithContext(t.Context(), method, fmt.Sprintf("https://%s:%d%s", hosts.VIP, hosts.APIPort, path), strings.NewReader(body))
 	ok(t, err)
