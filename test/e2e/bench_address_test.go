@@ -215,7 +215,6 @@ func measureAddress(t *testing.T, p func(string, ...any)) {
 	}
 	t.Logf("with borrowing %+v\nwithout %+v\nkeepalived %+v", borrowed, fixed, keepalived)
 
-	p(addressMethod, addressRounds)
 	p("| | relevo | relevo, if the standby may not borrow | keepalived |\n|---|---|---|---|")
 	row := func(what string, cell func(*addressFigures) string) {
 		p("| %s | %s | %s | %s |", what, cell(&borrowed), cell(&fixed), cell(&keepalived))
@@ -235,9 +234,3 @@ func measureAddress(t *testing.T, p func(string, ...any)) {
 	p("\nAfter a power cut relevo needs %.2f of keepalived's time; the aim is 0.7. The %d faults of the link caused %d failovers.",
 		borrowed.powerCut.at(0.5)/keepalived.powerCut.at(0.5), 2*addressRounds, failovers)
 }
-
-const addressMethod = "`make bench RUN='without a lease'`" + `. Two candidates and a voter, with the default lease. keepalived runs on the candidates with its defaults
-and an address of its own, so it meets the same faults. The service is a TCP server on each candidate, without kube-proxy.
-On the LAN, a client connects 20 times a second, and five keep their connections. The API is idle at the power cuts, so its last heartbeat is up to a second old.
-It takes writes when the link fails, which is the standby's worst case. Seconds: the median of %d (least to most).
-`

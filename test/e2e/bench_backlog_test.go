@@ -18,10 +18,6 @@ const (
 	backlogBytes = 500 // about those of a Lease, which most writes are
 )
 
-const backlogMethod = `Power cuts of the master on [slow hosts](testing.md#slow-hosts) with own units, in turn without and with %d uncompacted rows of %d bytes.
-The rows are written before the hosts' limits apply. Seconds to the first write, for a client that connects again after 1 s.
-`
-
 // backlog measures what uncompacted rows add to a failover, REPEATS times.
 func (b *bench) backlog(p func(string, ...any)) {
 	repeats, err := strconv.Atoi(cmp.Or(os.Getenv("REPEATS"), "3"))
@@ -42,7 +38,6 @@ func (b *bench) backlog(p func(string, ...any)) {
 	if !passed || len(firstWrite) == 0 {
 		return
 	}
-	p(backlogMethod, backlogRows, backlogBytes)
 	p("| backlog | first write | of that, the step `bump` |\n|---|---|---|")
 	for _, rows := range []int{0, backlogRows} {
 		p("| %d | %s | %s |", rows, listSeconds(firstWrite[rows]), listSeconds(jumps[rows]))

@@ -56,12 +56,8 @@ func (b *bench) backups(p func(string, ...any)) {
 	if b.t.Failed() {
 		b.t.FailNow()
 	}
-	p("A voter writes the backup, and a standby supplies the data: objects of 8 KiB, of which a quarter is random. Memory is the peak growth of a process's private memory, in MB.")
-	p("A new board has only the binaries and the backup, and is timed from `relevo init --restore FILE` to the first write at the virtual IP. Aims: 16 MB; time linear in size; 120 s.\n")
 	p("| objects, MB | file, MB | written and read back, s | memory: the agent that grows most | the command | `backup check`, s | its agents' memory | a new board, s |\n|---|---|---|---|---|---|---|---|")
 	p("%s\n", strings.Join(rows, "\n"))
-	p("A client creates 50 ConfigMaps a second, %d times without and with a backup of the larger size. The master and the client have one core; the standbys and the board that", backupTurns)
-	p("compresses share the other. The ratio is that of neighbouring medians, as median (least to most). Aim: 1.02.\n")
 	p("| synchronous | ms a write: without, with | ratio |\n|---|---|---|")
 	p("%s", strings.Join(felt, "\n"))
 }

@@ -87,17 +87,12 @@ func (b *bench) changedBlocks(p func(string, ...any)) {
 	if os.Getenv("EVENTS") != "" || shrink > 1 || b.t.Failed() {
 		p = func(format string, args ...any) { fmt.Printf(format+"\n", args...) }
 	}
-	p("`make bench RUN='changed blocks'`, on four [slow hosts](testing.md#slow-hosts) with automatic failover. The data leaves the page cache of both hosts")
-	p("before each copy. Rows have about 1 kB of random hex digits. SQLite, in WAL mode, commits up to ten times a second, each an update of a random row and")
-	p("an insert. PostgreSQL gets five such updates and ten inserts a second, and a checkpoint every 5 s. `rsync --inplace` copies the changes of the whole row")
-	p("afterwards, without load. Pauses are read from the freezer. Written is all that a host's card got, for each copy; the second host is also a standby.\n")
-	p("Aims: the interval holds; a tenth of rsync's time, and at most 1.5 times as long at ten times the size; a pause under 0.5 s; fewer bytes on the second host.\n")
 	p("| data, `--every` | copies | longest interval, s | median copy, s | longest, s | rsync, s | longest pause, s | written on the first host, MB | on the second |\n|---|---|---|---|---|---|---|---|---|")
 	for _, row := range c.rows {
 		p("%s", row)
 	}
 	for _, row := range c.cuts {
-		p("\nThe host then lost power under that load, 2 s before a copy was due. Aim: the rows of 90 s lost at most.\n\n%s\n%s", cutsHead, row)
+		p("\n%s\n%s", cutsHead, row)
 	}
 }
 

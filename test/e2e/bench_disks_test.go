@@ -23,14 +23,6 @@ const diskPatience = 2 * time.Minute
 // atSoundMember ends the name of a sample that was taken without the virtual IP.
 const atSoundMember = ", at a sound member"
 
-const disksMethod = `The hosts and rivals of the [everyday events](#everyday-events-on-slow-hosts), with the [faults of a disk](testing.md#failing-disks).
-Seconds from the master's fault to the first write through another host, for a client that connects again after 1 s.
-Each run is listed; "none" is no write in %.0f s. Each etcd member serves the API server of its own host, and keepalived checks only that this answers.
-So the virtual IP can stay on the failed host. The next column shows etcd without that: the longest pause of a client at a sound member's own address.
-That client retries after 2 s, so etcd itself may be faster.
-The last column compares with a power cut of the same cluster, which can differ by some seconds from that among the everyday events.
-`
-
 // disks measures the first write after the master has lost its power or its disk, REPEATS times.
 func (b *bench) disks(p func(string, ...any)) {
 	repeats, err := strconv.Atoi(cmp.Or(os.Getenv("REPEATS"), "1"))
@@ -54,7 +46,6 @@ func (b *bench) disks(p func(string, ...any)) {
 		return
 	}
 	aims := map[string]int{deadDisk.name: 15, hungDisk.name: 60}
-	p(disksMethod, diskPatience.Seconds())
 	p("| | %s | %s | etcd at a sound member | relevo's median, beyond that of a power cut |\n|---|---|---|---|---|", relevo.name, etcd.name)
 	for _, f := range []diskFault{deadDisk, hungDisk} {
 		later := fmt.Sprintf("%+.1f (aim: at most +%d)", relevo.silence[f.name].at(0.5)-relevo.silence[cut.name].at(0.5), aims[f.name])

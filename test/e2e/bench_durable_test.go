@@ -45,7 +45,6 @@ func (b *bench) durableWrites(p func(string, ...any)) {
 		})
 		return cost
 	}
-	p("Own units on cards of class A1, with ten writes a second for 30 s.\n")
 	p("| | flushes for 100 writes | on the master, the standby, the third host | median write, ms |\n|---|---|---|---|")
 	relevo := measure("relevo", rival{raceRelevo(options{}), steadyRelevo})
 	etcd := measure("3 × etcd", rival{raceEtcd, steadyEtcd})
@@ -110,15 +109,12 @@ func (b *bench) durableEvents(p func(string, ...any)) {
 			}
 		}
 	})
-	p("[Everyday events](#everyday-events-on-slow-hosts), %d of each kind.", plan.repeats)
-	p("Seconds in which neither client had a write acknowledged, and the longest wait of the patient one:\n")
-	p("| | no write | longest wait |\n|---|---|---|")
-	for _, e := range plan.kinds {
-		if !e.cutsPower() {
-			p("| %s | %s | %s |", e.name, r.silence[e.name].cell(1), r.longest[e.name].cell(1))
-		}
+	var longest sample
+	for _, waits := range r.longest {
+		longest = append(longest, waits...)
 	}
-	p("| **share of the time in which the standby's `status` rules a failover out, %%** | %.1f | |", 100*float64(r.unready)/float64(r.probes))
+	p("In the everyday events a patient client waits up to %.1f s, and for %.1f %% of the time the standby's `status` rules a failover out.",
+		longest.at(1), 100*float64(r.unready)/float64(r.probes))
 }
 
 // probeFailover counts how often a standby says that it could not take over, until stop is called.

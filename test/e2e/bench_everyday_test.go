@@ -237,17 +237,6 @@ func (ws writers) silenceAfter(last time.Time) (sum time.Duration) {
 	return sum
 }
 
-const everydayMethod = `One sequence on [slow hosts](testing.md#slow-hosts), from seed %d: each everyday event %d times, and each power cut once.
-
-- **relevo:** two candidates and a small voter, with a lease of 6 s and synchronous replication.
-- **etcd:** three members as large as the candidates, each with an API server, and keepalived. The master has the virtual IP and leads etcd.
-- **1 server:** kine and an API server. It is spared the power cuts.
-
-Without relevo, "standby" and "arbiter" are the second and third host, and no agent restarts. An image pull writes 250 MB, which keeps a card busy.
-Two clients on a fast host each write four times a second: one waits 30 s for an answer, the other connects again after 1 s.
-The table adds up the gaps of over a second in which neither had a write acknowledged. Seconds for one event: median (most).
-`
-
 func writeEveryday(p func(string, ...any), plan everydayPlan, runs []*everydayRun) {
 	row := func(what string, cell func(*everydayRun) string) {
 		for _, r := range runs {
@@ -255,7 +244,6 @@ func writeEveryday(p func(string, ...any), plan everydayPlan, runs []*everydayRu
 		}
 		p("| %s |", what)
 	}
-	p(everydayMethod, plan.seed, plan.repeats)
 	row("", func(r *everydayRun) string { return r.name })
 	p("|%s", strings.Repeat("---|", len(runs)+1))
 	for _, e := range plan.kinds {

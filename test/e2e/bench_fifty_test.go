@@ -47,7 +47,7 @@ type scale struct {
 }
 
 // idleUse is what an agent uses in a minute without a change.
-type idleUse struct{ cpu, own, rss, received float64 }
+type idleUse struct{ cpu, own, received float64 }
 
 // shownStatus describes one run of `relevo status`.
 type shownStatus struct {
@@ -63,9 +63,6 @@ func (b *bench) fifty(p func(string, ...any)) {
 	if b.t.Failed() {
 		b.t.FailNow()
 	}
-	p("Each host runs systemd, avahi-daemon and an agent with %d services. Five vote, and three of those are candidates. All share the machine's cores, so", servicesEach)
-	p("the times of 50 hosts include waiting for each other, and avahi-daemon runs at nice 7 in place of the agent's `CPUWeight`, which test hosts ignore.")
-	p("The idle minute begins %.0f s after the boot has settled. Own memory is the unreclaimable part of RSS.\n", afterBoot.Seconds())
 	p("| | 5 hosts | 50 hosts | ratio | aim |\n|---|---|---|---|---|")
 	row := func(name string, aim float64, of func(scale) float64) {
 		ratio := of(large) / of(small)
@@ -78,7 +75,6 @@ func (b *bench) fifty(p func(string, ...any)) {
 	}{
 		{"idle CPU, s/min", 2, func(u idleUse) float64 { return u.cpu }},
 		{"own memory, MB", 1.3, func(u idleUse) float64 { return u.own }},
-		{"RSS, MB", 1.3, func(u idleUse) float64 { return u.rss }},
 		{"received by the idle host, kB/min", 0, func(u idleUse) float64 { return u.received }},
 	} {
 		row(m.name+": mean of the voters", m.aim, func(s scale) float64 { return meanUse(s.idle[:5], m.of) })
@@ -344,7 +340,7 @@ func (c *cluster) idleMinute() []idleUse {
 	time.Sleep(time.Minute)
 	for i, dir := range dirs {
 		now := useSoFar(c.t, dir)
-		out[i] = idleUse{now.cpu - out[i].cpu, now.own, now.rss, now.received - out[i].received}
+		out[i] = idleUse{now.cpu - out[i].cpu, now.own, now.received - out[i].received}
 	}
 	return out
 }
@@ -366,5 +362,5 @@ func useSoFar(t *testing.T, dir string) idleUse {
 	_, counters, _ := strings.Cut(read("net/dev"), "eth0:")
 	received, err := strconv.ParseFloat(strings.Fields(counters)[0], 64)
 	ok(t, err)
-	return idleUse{u.cpu, u.own, u.rss, received / 1000}
+	return idleUse{u.cpu, u.own, received / 1000}
 }

@@ -93,7 +93,6 @@ func (b *bench) headlines(p func(string, ...any)) {
 	if b.t.Failed() || len(of) < len(k3sSetups)+len(unitSetups) {
 		p = func(format string, args ...any) { fmt.Printf(format+"\n", args...) }
 	}
-	p("`make bench RUN=headline`, by [this method](#method-of-the-headline-figures). Seconds after a power cut of the master: the median of %d (least to most).\n", cuts)
 	p("| k3s | a service whose pod survived | a single stateless pod of the master | first API write | longest gap of one rolling reboot |\n|---|---|---|---|---|")
 	for _, s := range k3sSetups {
 		f := of[s.key]

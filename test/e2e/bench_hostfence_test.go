@@ -25,7 +25,6 @@ func (b *bench) hostFence(p func(string, ...any)) {
 		}
 		alone = l.cutDiary(t, false)
 	})
-	p("From a power cut to the first write that the file server sees from another host. Slow hosts, a lease of 6 s, sshfs; one run each.\n")
 	p("| the lost host | seconds | of Kubernetes alone |\n|---|---|---|")
 	p("| a standby, Kubernetes alone | %.0f | |", alone.Seconds())
 	p("| a standby, with a fence | %.0f | %.2f |", standby.Seconds(), standby.Seconds()/alone.Seconds())

@@ -67,8 +67,6 @@ func (b *bench) hundred(p func(string, ...any)) {
 	if os.Getenv("EVENTS") != "" || b.t.Failed() {
 		return
 	}
-	p("Services with one small volume each, in %d namespaces, on the stand-in of k3s with real kubelets. Each cluster is measured once.", manyNamespaces)
-	p("The lists are medians of five, so they leave out the first, which fills the master's caches. The failover runs from the power cut until all pods are ready again.\n")
 	p("| | 10 services | 100 services | times | aim |\n|---|---|---|---|---|")
 	row := func(what string, few, many float64, aim string) {
 		p("| %s | %.2f | %.2f | %.1f | %s |", what, few, many, many/few, aim)
@@ -77,10 +75,9 @@ func (b *bench) hundred(p func(string, ...any)) {
 	row("`relevo workloads`, s", ten.workloads, hundred.workloads, "2")
 	row("`relevo volume`, s", ten.volumes, hundred.volumes, "2")
 	row("failover of the host with half of them, s", ten.failover, hundred.failover, "4")
-	p("\nAt rest with 100, and a `relevo status` every 20 s, the API gets %.0f LISTs in two minutes; the aim is none.", hundred.lists)
-	p("Of those, %.0f ask for all Services, which the API server does itself every three minutes.", hundred.serviceLists)
-	p("The master's agent then has %.1f MB of its own memory, and had %.1f MB before the protection; the aim is at most 10 MB more.", hundred.after, hundred.before)
-	p("That is without the process for root steps, which ends 3 s after its last one.")
+	p("\nAt rest with 100, and a `relevo status` every 20 s, the API gets %.0f LISTs in two minutes (aim: 0), %.0f of them its own for Services.",
+		hundred.lists, hundred.serviceLists)
+	p("The master's agent then has %.1f MB of its own memory, and had %.1f MB before the protection (aim: 10 MB more).", hundred.after, hundred.before)
 }
 
 func newManyLab(t *testing.T, count int) *manyLab {

@@ -19,8 +19,7 @@ const serfVersion = "v0.11.0"
 
 // usage has the resources that a process has used since its start.
 type usage struct {
-	rss      float64 // MB
-	own      float64 // MB of rss that are not pages of a file
+	own      float64 // MB of the RSS that are not pages of a file
 	cpu      float64 // s
 	switches float64
 	written  float64 // kB, given to the block layer
@@ -57,8 +56,6 @@ func (b *bench) idle(p func(string, ...any)) {
 	for _, each := range clusters {
 		each.wantRolesKept(each.nodes[2])
 	}
-	p("`make bench RUN=idle`. Two candidates with own units, and a voter, for %.0f minutes without a change. The lease and the synchronous copy are the defaults.", minutes)
-	p("A `serf agent` with its defaults runs on each host; its row is their mean. Own memory is the part of RSS that is not mapped from a file.\n")
 	p("| process | own memory, MB | processor, s/min | times serf's | aim | voluntary switches/s | written, kB/min |\n|---|---|---|---|---|---|---|")
 	var serf usage
 	for _, n := range c.nodes {
@@ -76,8 +73,7 @@ func (b *bench) idle(p func(string, ...any)) {
 		row(role.name, role.aim, after[key].since(before[key]))
 	}
 	row("`serf agent`", "", serf)
-	p("\nIn a second cluster the arbiter runs the ARMv6 program of the package in `qemu-arm -cpu arm1176`, where a plugin counts **%.2f million instructions a second** (aim: 3).", float64(counted)/1e6/idleWindow.Seconds())
-	p("That is the busiest role of a Pi Zero: any other voter does a part of this work. The kernel's instructions are not counted.")
+	p("\nThe arbiter on ARMv6 runs **%.2f million instructions a second** (aim: 3).", float64(counted)/1e6/idleWindow.Seconds())
 }
 
 // newRestingCluster has two candidates and a voter, and a synchronous copy.
@@ -155,8 +151,6 @@ func parseUsage(text string) (u usage) {
 		}
 		v, _ := strconv.ParseFloat(f[1], 64)
 		switch f[0] {
-		case "VmRSS:":
-			u.rss = v / 1000
 		case "RssAnon:":
 			u.own = v / 1000
 		case "write_bytes:":

@@ -151,7 +151,6 @@ func measureNames(t *testing.T, p func(string, ...any)) {
 		return "**missed**"
 	}
 	byName, byAddress, rival := gap["name"].at(0.5), gap["address"].at(0.5), gap["keepalived"].at(0.5)
-	p(namesMethod, manyNames, nameRounds, idleWindow.Minutes())
 	p("| | measured | aim | |\n|---|---|---|---|")
 	p("| from the request that creates an Ingress until its name resolves, s | %s | 3 | %s |", apply.cell(1), verdict(apply.at(0.5) <= 3))
 	p("| power cut of the master: longest time without the page by address, s | %s | | |", gap["address"].cell(1))
@@ -162,7 +161,3 @@ func measureNames(t *testing.T, p func(string, ...any)) {
 	p("| at rest: processor time of the master's agent, against none of these names | %.2f (%.2f s) | 1.1 | %s |", with.master/without.master, with.master, verdict(with.master <= 1.1*without.master))
 	p("| … of the standby's | %.2f (%.2f s) | 1.1 | %s |", with.standby/without.standby, with.standby, verdict(with.standby <= 1.1*without.standby))
 }
-
-const namesMethod = "`make bench RUN='host names'`" + `. Two candidates, each with Traefik and keepalived, and a worker with the site. %d Ingresses have one name each.
-The client uses libnss-mdns, and asks five times a second, never twice for one name. Medians (least to most) of 5 new names and %d power cuts; each rest lasts %.0f minutes.
-`

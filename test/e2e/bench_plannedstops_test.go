@@ -80,8 +80,6 @@ func (b *bench) plannedStops(p func(string, ...any)) {
 	if !passed {
 		return
 	}
-	p("A client writes ten times a second to a small service with automatic failover, through the virtual IP. Four hosts, the stand-in of k3s, the default lease.")
-	p("Each boot takes 60 s longer than the container's. One run of each.\n")
 	p("| event | longest gap, s | acknowledged writes lost | duration, s |\n|---|---|---|---|")
 	p("| `relevo reboot --all` | %s |", reboot.row())
 	p("| power cut of its host, a standby | %s |", cut.row())

@@ -64,8 +64,7 @@ func measurePacketLoss(t *testing.T, duration time.Duration, p func(string, ...a
 	})
 	var history api.History
 	ok(t, l.node(status.Master.Node).ask(stepContext(t), &history, "history"))
-	p("Four Nodes of kubeadm with %d pods, for %.0f minutes. 10 %% of the packets between any two hosts are dropped in each direction,", l.pods, duration.Minutes())
-	p("and each host runs a busy loop (load average %s). Every 30 s one agent is restarted, killed, or frozen for up to 20 s. `max_failovers` is 100.\n", busy)
-	p("| agent faults | new terms | suspicions dismissed | hosts declared lost | pods moved (aim: 0) |\n|---|---|---|---|---|")
-	p("| %d | %d | %d | %d | %d |", faults, status.Master.Term-1, suspicions, len(history.Losses), len(moved))
+	t.Logf("%d suspicions were dismissed; the load average was %s", suspicions, busy)
+	p("In %.0f minutes %d faults caused %d new terms. %d hosts were declared lost, and %d pods moved (aim: 0).",
+		duration.Minutes(), faults, status.Master.Term-1, len(history.Losses), len(moved))
 }

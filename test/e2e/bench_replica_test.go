@@ -15,7 +15,6 @@ import (
 // second and both standbys follow.
 type losses struct {
 	acked, lost int
-	none        int    // rounds without a loss
 	age         sample // ms between a round's oldest lost write and the cut; 0 = none lost
 	writes      sample // a second
 }
@@ -25,12 +24,10 @@ func (b *bench) powerCuts(p func(string, ...any)) {
 	for i := range lossRuns {
 		b.cutPower(&l, i)
 	}
-	l.write(p)
+	p("On hosts, %d rounds at %.0f writes/s lost %d of %d acknowledged writes, at most %.1f ms old.", len(l.age), l.writes.at(0.5), l.lost, l.acked, l.age.at(1))
 	m := b.replicaBenchmarks("Cut")
-	p("The same without hosts, more often (`go test -tags bench ./agent/replica -bench Cut`): the cable of a real kine and of its agent's stream is pulled %.0f times under %.0f writes/s; %.0f of %.0f", m["Cut rounds"], m["Cut writes/s"], m["Cut lost"], m["Cut acked"])
-	p("acknowledged writes are missing from the replica, in %.0f rounds none.\n", m["Cut rounds-without"])
-	p("| median | 90th percentile | 99th percentile | most |\n|---|---|---|---|")
-	p("| %.1f | %.1f | **%.1f** | %.1f |", m["Cut ms-median"], m["Cut ms-p90"], m["Cut ms-p99"], m["Cut ms-most"])
+	p("Without hosts, %.0f rounds at %.0f writes/s lost %.0f of %.0f: %.1f ms old at the median, and **%.1f** at the 99th percentile.",
+		m["Cut rounds"], m["Cut writes/s"], m["Cut lost"], m["Cut acked"], m["Cut ms-median"], m["Cut ms-p99"])
 }
 
 func (b *bench) cutPower(l *losses, i int) {
@@ -52,23 +49,11 @@ func (b *bench) cutPower(l *losses, i int) {
 		age = max(age, ms(cut.Sub(l.at)))
 	}
 	t.Logf("round %d: %.0f writes/s, %d lost, the oldest acknowledged %.1f ms before the cut", i, rate, len(missing), age)
-	if len(missing) == 0 {
-		l.none++
-	}
 	l.acked, l.lost, l.age, l.writes = l.acked+k.count(), l.lost+len(missing), append(l.age, age), append(l.writes, rate)
 	next := c.waitMasterSeenBy(2*time.Minute, n4, s.Term+1)
 	ok(t, m.Boot(stepContext(t)))
 	c.waitReady(2*time.Minute, next, s.Term+1)
 	c.acknowledge(t)
-}
-
-func (l *losses) write(p func(string, ...any)) {
-	p("Power cut at full replication: %d rounds, %d clients that write to kine itself through the virtual IP, %.0f writes/s at the median; the link goes", len(l.age), kineClients, l.writes.at(0.5))
-	p("down first, for clients and standbys in the same instant. %d of %d acknowledged writes were lost. Age of the oldest lost write of a round (0 where", l.lost, l.acked)
-	p("nothing was lost: %d rounds; also 0 for a response read just after the cut), by the clients' clock, in ms; aim: 50 at the 99th percentile.\n", l.none)
-
-	p("| least | median | 90th percentile | most |\n|---|---|---|---|")
-	p("| %.1f | %.1f | %.1f | %.1f |\n", l.age.at(0), l.age.at(0.5), l.age.at(0.9), l.age.at(1))
 }
 
 // lag has what standbys report of themselves under writes.
@@ -119,11 +104,7 @@ func (b *bench) replication(p func(string, ...any)) {
 
 func (b *bench) replicationCost(p func(string, ...any)) {
 	m := b.replicaBenchmarks("FirstCopy|Idle|Tailing")
-	p("This is measured without hosts. The master's write throughput with one standby that tails (kine, four clients, 1 KiB a write; the standby takes everything and stores nothing: it would be")
-	p("another host): 0.4 s without, 0.4 s with one, 0.4 s without, %.0f times in one run. Share is the throughput with a standby relative to the two adjacent periods, as", m["Tailing/shared rounds"])
-	p("median and interquartile range; control compares those two periods with each other. CPU is the time that a write costs kine (and the API server), and all else: the")
-	p("clients, and the master's end of the stream. Aim: 0.95.\n")
-	p("| processors | share | control | writes/s without, with | CPU of the servers, µs | of all else, µs |\n|---|---|---|---|---|---|")
+	p("| processors | share | control |\n|---|---|---|")
 	for _, x := range []struct{ name, what string }{
 		{"shared", "everything on all, which the clients keep busy"},
 		{"board", "the standby on its own, all else on one, which the clients keep busy"},
@@ -133,11 +114,10 @@ func (b *bench) replicationCost(p func(string, ...any)) {
 		{"etcd1", "the same with one client"},
 	} {
 		v := func(unit string) float64 { return m["Tailing/"+x.name+" "+unit] }
-		p("| %s | **%.3f** (%.3f to %.3f) | %.3f (%.3f to %.3f) | %.0f, %.0f | %.0f, %.0f | %.0f, %.0f |", x.what, v("ratio"), v("ratio-p25"), v("ratio-p75"), v("control"), v("control-p25"), v("control-p75"),
-			v("writes/s-alone"), v("writes/s-tailed"), v("server-µs-alone"), v("server-µs-tailed"), v("own-µs-alone"), v("own-µs-tailed"))
+		p("| %s | **%.3f** (%.3f to %.3f) | %.3f (%.3f to %.3f) |", x.what, v("ratio"), v("ratio-p25"), v("ratio-p75"), v("control"), v("control-p25"), v("control-p75"))
 	}
 	one := func(unit string) float64 { return 1000 / m["Tailing/etcd1 writes/s-"+unit] }
-	p("\netcd turns each change into JSON for the standby. A write of one client takes %.2f ms with a standby and %.2f without, on this disk; a card needs milliseconds to flush it.\n", one("tailed"), one("alone"))
+	p("\nWith etcd a write of one client takes %.2f ms with a standby and %.2f without.\n", one("tailed"), one("alone"))
 	p("Initial sync of 100 000 rows of 1 KiB over loopback: %.1f s, %.1f MB of the agent's memory at most, %.0f MB written; aims: 20 s, 32 MB.\n", m["FirstCopy s"], m["FirstCopy MB-peak"], m["FirstCopy MB-written"])
 	p("A standby's idle writes with a `sync_interval` of 1 s are %.1f times those with the default of 30 s, and with 60 s %.1f times.",
 		m["Idle/1s kB/min"]/m["Idle/30s kB/min"], m["Idle/60s kB/min"]/m["Idle/30s kB/min"])

@@ -45,9 +45,7 @@ func (b *bench) synchronous(p func(string, ...any)) {
 		p("%s", row)
 	}
 	p("\nWith etcd, most of the added time is the linearizable read of the revision that held packets wait for, about 0.85 reads a write with 8 clients; the standby's confirmation adds a fifth of that.")
-	p("\nSeconds from a power cut of the master, as the median of %d. The informers are client-go's, and were open for 2 s before. One is on a fourth host, the other in a pod", syncCuts)
-	p("on the standby, behind address translation. An informer that is told to list again first waits for 0.8 to 1.6 s. An API server writes before `/readyz` calls it ready.\n")
-	p("| datastore | first write | `/readyz` | informer on a node has the write | in a pod |\n|---|---|---|---|---|")
+	p("\n| datastore | first write | `/readyz` | informer on a node has the write | in a pod |\n|---|---|---|---|---|")
 	for _, row := range watches {
 		p("%s", row)
 	}

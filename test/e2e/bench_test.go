@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -62,33 +61,19 @@ func TestBench(t *testing.T) {
 	const failoverTitle = "Failover: power cut of the master"
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString(failoverTitle)}
 	parts := []part{
-		{"Headline figures", b.headlines}, {"Where the time of a failover goes", nil},
-		{"Method of the headline figures", nil}, {"The address without a lease", b.address}, {"Host names", b.names}, {"Pods under packet loss", b.packetLoss},
-		{"Everyday events on slow hosts", b.everyday}, {"Borrowing in the same events", nil}, {"A lease of 3 s", nil},
-		{"Cost of durable writes", b.durable},
+		{"Headline figures", b.headlines}, {"The address without a lease", b.address}, {"Host names", b.names}, {"Pods under packet loss", b.packetLoss},
+		{"Everyday events on slow hosts", b.everyday}, {"Cost of durable writes", b.durable},
 		{"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Failover with a backlog", b.backlog}, {"Failover with and without kine's VACUUM", b.vacuum},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
 		{failoverTitle, b.failovers}, {"What is lost without a synchronous copy", b.powerCuts}, {"Replication lag", b.replication},
 		{"Backups", b.backups}, {"Copies of changed blocks", b.changedBlocks}, {"Return of a protected namespace", b.volumes},
-		{"Automatic failover of volumes", b.autoFailover}, {"Automatic failover under faults", nil},
+		{"Automatic failover of volumes", b.autoFailover},
 		{"Planned stops", b.plannedStops}, {"Fence of a whole host", b.hostFence}, {"A hundred services", b.hundred},
 		{"Idle cost", b.idle}, {"Size", b.size},
-		// Other tests measure those without a function. A section that is not listed is dropped from the page.
-		{"Two faults at a time on slow hosts", nil},
-		{"Other features", nil}, {"Without a current figure", nil}, {"Tested versions", nil},
-	}
-	kernel, _, _ := strings.Cut(first(os.ReadFile("/proc/sys/kernel/osrelease")), "-") // without the suffix of the build
-	const path = "../../docs/dev/benchmarks.md"
-	was := map[string]string{}
-	old, err := os.ReadFile(path)
-	ok(t, err)
-	for _, section := range strings.Split(string(old), "\n## ")[1:] {
-		title, text, _ := strings.Cut(section, "\n\n")
-		was[title] = strings.TrimSpace(text)
 	}
 	for _, x := range parts {
-		if x.make == nil || !wanted.MatchString(x.title) {
+		if !wanted.MatchString(x.title) {
 			continue
 		}
 		var text strings.Builder
@@ -97,30 +82,39 @@ func TestBench(t *testing.T) {
 		if text.Len() == 0 { // a trial, which only logs its results
 			continue
 		}
-		was[x.title] = fmt.Sprintf("Measured on %s; load average of the machine %s before, %s after.\n\n%s", time.Now().UTC().Format("2006-01-02"), before, load(), strings.TrimSpace(text.String()))
-		var doc strings.Builder // written after each part, because the next may fail
-		fmt.Fprintf(&doc, head, runtime.NumCPU(), kernel)
-		for _, x := range parts {
-			if was[x.title] != "" {
-				fmt.Fprintf(&doc, "\n## %s\n\n%s\n", x.title, was[x.title])
-			}
-		}
-		ok(t, os.WriteFile(path, []byte(doc.String()), 0o644))
-		fmt.Printf("\n## %s\n\n%s\n", x.title, was[x.title])
+		figures := fmt.Sprintf("%s %s; load average %s before, %s after.\n\n%s\n", measuredOn, time.Now().UTC().Format(time.DateOnly), before, load(), strings.TrimSpace(text.String()))
+		fmt.Printf("\n## %s\n\n%s", x.title, figures)
+		const path = "../../docs/dev/benchmarks.md" // written after each part, because the next may fail
+		page, err := os.ReadFile(path)
+		ok(t, err)
+		ok(t, os.WriteFile(path, []byte(withFigures(string(page), x.title, figures)), 0o644))
 	}
 }
 
-const head = `# Benchmarks
+// measuredOn begins the part of a section that a benchmark writes. The method above it is written by hand.
+const measuredOn = "Measured on"
 
-` + "`make bench`" + ` writes this page (as root; ` + "`make bench RUN=lost`" + ` measures one part again). Four hosts share
-one machine with %d cores, Linux %s. They are containers with real systemd, avahi, kine on SQLite and
-kube-apiserver. Compare the figures only with each other: Raspberry Pis are slower, but do not share cores.
-Each figure describes the code of its date. Those that a later change has outdated are removed, and [listed with their commands](#without-a-current-figure).
-What remains from 2026-12-30 or earlier predates the present lease, but times no failover of relevo. A load average of about 1 means that nothing else ran.
-The processor was a Xeon at 2 GHz or one of several AMD EPYCs, so compare times only within a section.
-Before 2027-01-08, throttled cards could read 20 times as far ahead as an SD card. That changes the times of cold starts and of memory leaks.
-Sections without a load average are copied from the commands that they name.
-`
+// withFigures replaces the figures of a section of the page, or adds the section.
+func withFigures(page, title, figures string) string {
+	const heading = "\n## "
+	sections := strings.Split(page, heading)
+	i := slices.IndexFunc(sections, func(s string) bool { return strings.HasPrefix(s, title+"\n") })
+	if i < 0 {
+		return page + heading + title + "\n\n" + figures
+	}
+	method, _, _ := strings.Cut(sections[i], "\n"+measuredOn)
+	sections[i] = method + "\n" + figures
+	return strings.Join(sections, heading)
+}
+
+// TestBenchKeepsMethods measures nothing.
+func TestBenchKeepsMethods(t *testing.T) {
+	const page = "# B\n\n## One\n\nHow.\n\nMeasured on Monday.\n\n1\n\n## Two\n\nText.\n"
+	got := withFigures(withFigures(page, "One", "Measured on Friday.\n\n2\n"), "Three", "Measured on Friday.\n")
+	if want := strings.Replace(page, "Monday.\n\n1", "Friday.\n\n2", 1) + "\n## Three\n\nMeasured on Friday.\n"; got != want {
+		t.Errorf("the page is\n%s\nwant\n%s", got, want)
+	}
+}
 
 type bench struct {
 	t        *testing.T

@@ -16,11 +16,6 @@ import (
 
 const vacuumMB = 300
 
-const vacuumMethod = `Power cuts of the master on [slow hosts](testing.md#slow-hosts) with [a real k3s](testing.md#a-real-k3s) and a datastore of %.0f MB, in turn without and with the VACUUM.
-For the latter the hosts name a ` + "`datastore-endpoint`" + `, which relevo leaves alone. The datastore is filled with keys of %d bytes that the API server does not read:
-objects that it has to load would add to both rows. Seconds to the first write, for a client that connects again after 1 s.
-`
-
 // vacuum measures what kine's VACUUM at its start adds to a failover of a real k3s, REPEATS times.
 func (b *bench) vacuum(p func(string, ...any)) {
 	if hosts.RealK3s() == "" {
@@ -50,8 +45,7 @@ func (b *bench) vacuum(p func(string, ...any)) {
 	if !passed || len(firstWrite) == 0 {
 		return
 	}
-	p(vacuumMethod, size, ballastBytes)
-	p("| VACUUM | first write |\n|---|---|")
+	p("| VACUUM of %d MB | first write |\n|---|---|", size)
 	p("| left out, as in a takeover | %s |", listSeconds(firstWrite[false]))
 	p("| done | %s |", listSeconds(firstWrite[true]))
 }
