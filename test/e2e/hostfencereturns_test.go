@@ -113,7 +113,7 @@ func TestHostFenceReturns(t *testing.T) {
 	l.run("the host returns after the eviction", func(t *testing.T) {
 		l.returnLate(t, func(host *node) { l.waitWriter(t, host) })
 	})
-	l.run("a voter is long dead", l.loseVoter) // The diary has left n2, which has no vote.
+	l.run("a voter is long dead", l.loseVoter)
 	l.run("the host returns before the eviction", func(t *testing.T) {
 		l.returnLate(t, func(host *node) { l.waitObject(t, "/api/v1/nodes/"+host.Name, "NoExecute", true) })
 	})
@@ -165,17 +165,23 @@ func (l *fenceLab) rebootSwitch(t *testing.T) {
 	}
 }
 
-// loseVoter also hangs the agent that could take the vote over.
+// loseVoter first leaves the votes to the three candidates, so that no reserve takes one over.
 func (l *fenceLab) loseVoter(t *testing.T) {
+	l.nodes[3].must(t, "echo 'voter: false' >/etc/relevo/relevo.d/no-vote.yaml; systemctl restart relevo")
+	ok(t, hosts.Until(within(t, 2*time.Minute), "the candidates to have the votes", func(ctx context.Context) error {
+		var all api.Members
+		err := l.nodes[0].ask(ctx, &all, "members")
+		if err == nil && slices.ContainsFunc(all.Members, func(m api.Member) bool { return m.Voter != m.Candidate }) {
+			err = fmt.Errorf("the members are %+v", all.Members)
+		}
+		return err
+	}))
 	host := l.waitDiaryArmed(t).host
-	var all api.Members
-	ok(t, host.ask(t.Context(), &all, "members"))
-	other := slices.IndexFunc(all.Members, func(m api.Member) bool { return m.Voter && m.Node != host.Name })
-	if i := slices.IndexFunc(all.Members, func(m api.Member) bool { return m.Node == host.Name }); !all.Members[i].Voter {
-		t.Fatalf("%s does not vote", host.Name)
+	survivor := l.nodes[2] // Only a running agent lifts the wiki's fence.
+	if survivor == host {
+		survivor = l.nodes[0]
 	}
-	survivor := l.node(all.Members[other].Node)
-	dead := slices.DeleteFunc(l.allBut(host), func(n *node) bool { return n == survivor })
+	dead := []*node{l.candidateBeside(host, survivor)}
 	wake := func() {
 		for _, n := range dead {
 			n.must(t, unhangScript)
