@@ -48,12 +48,18 @@ for group in "$1/.." "$1"; do
 	for c in $(grep -owE 'cpuset|cpu|io|memory|pids' "$group/cgroup.controllers"); do echo "+$c" >"$group/cgroup.subtree_control"; done
 done`
 
-// addGroups creates the cgroups that limit a host, which outlive its boots. The anchor removes them. Their weight is
-// high, so that the quota sets the host's pace, and not the other programs of a busy machine.
+// needsFairShares reports whether hosts without limits need groups too. In cgroup v1 the pods of all labs would
+// otherwise compete with each single agent and API server, and leave those a twentieth of a processor.
+func needsFairShares() bool { return !measures && !HasCgroupV2() && checkControllers() == nil }
+
+// addGroups creates the cgroups that limit a host, which outlive its boots. The anchor removes them.
 func (h *Host) addGroups() error {
-	weight := 8 // times that of a thread
-	if h.emulator != nil {
+	weight := 2 // times that of a thread
+	switch {
+	case h.emulator != nil:
 		weight = 64 // it needs all of its one processor
+	case h.isSlow():
+		weight = 8 // so that the quota sets its pace, and not the other programs of a busy machine
 	}
 	if HasCgroupV2() {
 		group := h.lab.path(h.cgroup)
@@ -70,7 +76,7 @@ func (h *Host) addGroups() error {
 		if m == nil {
 			return fmt.Errorf("/proc/self/cgroup lacks the controller %s", controller)
 		}
-		*group = filepath.Join("/sys/fs/cgroup", controller, string(m[1]), h.lab.name+"-slow-"+h.Name)
+		*group = filepath.Join("/sys/fs/cgroup", controller, string(m[1]), h.lab.name+"-host-"+h.Name)
 		if err := os.Mkdir(*group, 0o755); err != nil {
 			return err
 		}

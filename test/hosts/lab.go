@@ -268,7 +268,7 @@ func (l *Lab) addHost(ctx context.Context, name string) (*Host, error) {
 			return nil, err
 		}
 	}
-	if h.isSlow() || h.emulator != nil {
+	if h.isSlow() || h.emulator != nil || needsFairShares() {
 		if err := h.addGroups(); err != nil {
 			return nil, err
 		}
