@@ -28,7 +28,8 @@
 //   - board.go, boardexec.go: an emulated ARM board; boardimage.go, boardfetch.sh, boardcard.sh: its card
 //   - audit.go: which host ran the control plane when, on one clock; observer.go, vipprobe.go: which host answered
 //   - ingress.go: the images of a stock k3s; lanclient.go: what a device on the LAN sees of its services
-//   - card.go: disks and their failures; slow.go: slow hosts; cgroups.go: their limits, in cgroup v1 and v2
+//   - card.go: disks and their failures; slow.go: slow hosts; cgroups.go: shares and limits, in cgroup v1 and v2
+//   - thrift.go: settings with which Kubernetes needs less of the processors
 //
 // # Isolation and cleanup
 //
