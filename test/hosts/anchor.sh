@@ -50,7 +50,7 @@ end() {
 		done
 		find "$cg" -depth -type d -exec rmdir {} \; || true
 	fi
-	find $v1/cpu/ $v1/memory/ -depth -type d -path "*/$1-host-*" -exec rmdir {} \; 2>/dev/null || true
+	find $v1/cpu/ $v1/memory/ -depth -type d -path "*/$1-hosts*" -exec rmdir {} \; 2>/dev/null || true
 	[ -d "$labs/$1" ] || return 0
 	grep " $labs/$1/" /proc/self/mounts | cut -d' ' -f2 | sort -r | while read -r m; do
 		umount -l "$m" || true

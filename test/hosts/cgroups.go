@@ -76,12 +76,17 @@ func (h *Host) addGroups() error {
 		if m == nil {
 			return fmt.Errorf("/proc/self/cgroup lacks the controller %s", controller)
 		}
-		*group = filepath.Join("/sys/fs/cgroup", controller, string(m[1]), h.lab.name+"-host-"+h.Name)
-		if err := os.Mkdir(*group, 0o755); err != nil {
+		*group = filepath.Join("/sys/fs/cgroup", controller, string(m[1]), h.lab.name+"-hosts", h.Name)
+		if err := os.MkdirAll(*group, 0o755); err != nil {
 			return err
 		}
 	}
-	return os.WriteFile(h.cpuGroup+"/cpu.shares", fmt.Append(nil, 1024*weight), 0)
+	labWeight := 2 // All labs get the same, and leave the test enough for its clients and its browser.
+	if measures || h.lab.opts.Machine != "" {
+		labWeight = 64
+	}
+	return errors.Join(os.WriteFile(h.cpuGroup+"/cpu.shares", fmt.Append(nil, 1024*weight), 0),
+		os.WriteFile(filepath.Dir(h.cpuGroup)+"/cpu.shares", fmt.Append(nil, 1024*labWeight), 0))
 }
 
 // confine makes a command run within the host's limits. In cgroup v2 it starts below them.
