@@ -185,7 +185,7 @@ func (c *cluster) signal(t *testing.T, n *node, unit, signal string) {
 func runFaults(t *testing.T, c *cluster, list []nemesis, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	c.waitSteady(time.Minute)
-	start := c.footprints(t)
+	first, start := c.currentMaster().Name, c.footprints(t)
 	var acked int
 	term := uint64(0)
 	for i, f := range list {
@@ -222,9 +222,11 @@ func runFaults(t *testing.T, c *cluster, list []nemesis, seed uint64) {
 	c.waitSteady(time.Minute)
 	end := c.footprints(t)
 	t.Logf("files and goroutines: %v at the start, %v at the end", start, end)
+	last := c.currentMaster().Name
+	start[first], start[last] = start[last], start[first] // A master has more of both.
 	for name, n := range end {
 		if n.files > start[name].files+30 || n.goroutines > start[name].goroutines+40 {
-			t.Errorf("the agent of %s has %d file descriptors and %d goroutines, %d and %d at the start", name, n.files, n.goroutines, start[name].files, start[name].goroutines)
+			t.Errorf("the agent of %s has %d file descriptors and %d goroutines, %d and %d in that role at the start", name, n.files, n.goroutines, start[name].files, start[name].goroutines)
 		}
 	}
 	t.Logf("%d faults, %d acknowledged writes, term %d", len(list), acked, term)
