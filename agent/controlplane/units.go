@@ -77,30 +77,30 @@ func (u *Units) Check(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// startRetryPause is the pause before a unit that was refused is started again.
+// startRetryPause is the pause before a unit is started again.
 const startRetryPause = 300 * time.Millisecond
+
+// slowFailure tells an API server that has given up on its datastore, which it does after 20 s, from one with wrong settings.
+const slowFailure = 15 * time.Second
 
 // Start starts every unit in order, and leaves those alone that are active.
 //
 // systemd refuses a unit if the lease is nearly over. Start then tries again until ctx ends,
 // because the lease is either renewed in a moment or lost. Giving up instead would cost more: a
 // host whose promotion failed must wait half a minute.
+//
+// It also tries again if a later unit fails slowly. kine listens only after its VACUUM, and each successor would begin
+// that anew.
 func (u *Units) Start(ctx context.Context) error {
 	if u.cfg.Variables != nil {
 		u.setVariables(u.cfg.Variables(ctx))
 		defer u.setVariables("") // a later restart, by systemd or by hand, must not get them
 	}
-	for _, unit := range u.cfg.Units {
+	for i, unit := range u.cfg.Units {
 		if u.cfg.Hot != nil {
 			u.cfg.Hot.Resume(ctx, unit)
 		}
-		err := u.cfg.Manager.Start(ctx, unit)
-		for errors.Is(err, systemd.ErrRefused) {
-			if !wait.For(ctx, startRetryPause) {
-				return err
-			}
-			err = u.cfg.Manager.Start(ctx, unit)
-		}
+		err := u.startUnit(ctx, unit, i > 0)
 		if errors.Is(err, context.DeadlineExceeded) {
 			return fmt.Errorf("%w; `journalctl -u %s` tells why it is late", err, unit)
 		}
@@ -109,6 +109,18 @@ func (u *Units) Start(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// startUnit returns the error of the last attempt. followsOthers means that the unit may wait for an earlier one.
+func (u *Units) startUnit(ctx context.Context, unit string, followsOthers bool) error {
+	for {
+		begin := time.Now()
+		err := u.cfg.Manager.Start(ctx, unit)
+		gaveUp := err != nil && followsOthers && time.Since(begin) >= slowFailure
+		if !gaveUp && !errors.Is(err, systemd.ErrRefused) || !wait.For(ctx, startRetryPause) {
+			return err
+		}
+	}
 }
 
 // setVariables replaces the environment file, or removes it if there are no lines. A failure is only logged, since the

@@ -235,3 +235,45 @@ func TestDropInsEndChildren(t *testing.T) {
 }
 
 func (*fake) ResetFailed(context.Context, string) error { return nil }
+
+// impatient is a systemd in which one unit fails some times, each after a while.
+type impatient struct {
+	*fake
+	unit  string
+	left  int
+	after time.Duration
+}
+
+func (p *impatient) Start(ctx context.Context, unit string) error {
+	if unit != p.unit || p.left == 0 {
+		return p.fake.Start(ctx, unit)
+	}
+	p.left--
+	time.Sleep(p.after)
+	return errors.New("failed")
+}
+
+func TestStartOutlastsASlowDatastore(t *testing.T) {
+	for name, c := range map[string]struct {
+		systemd impatient
+		starts  bool
+	}{
+		"the API server gives up twice": {impatient{unit: "b.service", left: 2, after: 20 * time.Second}, true},
+		"it gives up beyond the limit":  {impatient{unit: "b.service", left: 9, after: 20 * time.Second}, false},
+		"it has wrong settings":         {impatient{unit: "b.service", left: 1, after: time.Second}, false},
+		"the datastore fails":           {impatient{unit: "a.service", left: 1, after: 20 * time.Second}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var u *Units
+				u, c.systemd.fake = setup(t)
+				u.cfg.Manager = &c.systemd
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				if err := u.Start(ctx); (err == nil) != c.starts {
+					t.Errorf("the error is %v", err)
+				}
+			})
+		})
+	}
+}

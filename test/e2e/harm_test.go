@@ -58,6 +58,18 @@ func foreignTest(t *testing.T, c *cluster) {
 	ok(t, err)
 }
 
+// slowDatastoreTest has a kine that listens only after the API server has given up on it, as in a long VACUUM.
+func slowDatastoreTest(t *testing.T, c *cluster) {
+	standby := c.nodes[1]
+	const dropIn = "/etc/systemd/system/kine.service.d/60-slow.conf"
+	ok(t, standby.WriteFile(stepContext(t), dropIn, []byte(hosts.KineLate), 0o644))
+	standby.must(t, "systemctl daemon-reload")
+	c.voter().switchOver(t, standby.Name)
+	c.waitReady(2*time.Minute, standby.Name, c.term+1)
+	standby.must(t, "journalctl -u kube-apiserver | grep 'Failed to start'") // or the test proves nothing
+	standby.must(t, "rm "+dropIn+"; systemctl daemon-reload")
+}
+
 // TestTrial runs `relevo init` beside control planes that it could not look after. Each is left as it was.
 func TestTrial(t *testing.T) {
 	t.Parallel()

@@ -18,6 +18,7 @@ func TestOutages(t *testing.T) {
 	s.run("Blackout", blackoutTest)
 	s.runSlow("OldImage", oldImageTest)
 	s.runSlow("ByHand", byHandTest)
+	s.runSlow("SlowDatastore", slowDatastoreTest)
 	s.runSlow("Foreign", foreignTest)
 }
 

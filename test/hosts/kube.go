@@ -54,6 +54,9 @@ const (
 // ignores SIGTERM. It runs /usr/local/lib/child/kine, which has to be a copy of or a link to sleep.
 const KineWithChild = "[Service]\nKillMode=process\nExecStart=\nExecStart=/bin/sh -c '(trap \"\" TERM; exec /usr/local/lib/child/kine 1000000) & exec " + kineProgram + ` --endpoint "$0" --metrics-bind-address 0 --listen-address 127.0.0.1:2379' "` + kineEndpoint + "\"\n"
 
+// KineLate is a drop-in with which kine listens only after 35 s.
+const KineLate = "[Service]\nExecStart=\nExecStart=/bin/sh -c 'sleep 35; exec " + kineProgram + ` --endpoint "$0" --metrics-bind-address 0 --listen-address 127.0.0.1:2379' "` + kineEndpoint + "\"\n"
+
 const kineUnit = `[Unit]
 Description=kine on SQLite
 After=network.target
