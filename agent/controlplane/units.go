@@ -117,7 +117,8 @@ func (u *Units) startUnit(ctx context.Context, unit string, followsOthers bool) 
 		begin := time.Now()
 		err := u.cfg.Manager.Start(ctx, unit)
 		gaveUp := err != nil && followsOthers && time.Since(begin) >= slowFailure
-		if !gaveUp && !errors.Is(err, systemd.ErrRefused) || !wait.For(ctx, startRetryPause) {
+		mayRetry := gaveUp || errors.Is(err, systemd.ErrRefused)
+		if !mayRetry || !wait.For(ctx, startRetryPause) {
 			return err
 		}
 	}
