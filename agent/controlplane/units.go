@@ -80,7 +80,8 @@ func (u *Units) Check(ctx context.Context) error {
 // startRetryPause is the pause before a unit is started again.
 const startRetryPause = 300 * time.Millisecond
 
-// slowFailure tells an API server that has given up on its datastore, which it does after 20 s, from one with wrong settings.
+// slowFailure is the time after which a failed start may be due to a slow datastore. The API server gives up on that
+// after 20 s, and exits at once on wrong settings.
 const slowFailure = 15 * time.Second
 
 // Start starts every unit in order, and leaves those alone that are active.

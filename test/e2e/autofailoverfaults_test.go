@@ -182,7 +182,7 @@ func TestAutoFailoverFaults(t *testing.T) {
 			reportNemesis(t, "%03d in %.0f s: %s: %+v", round, time.Since(begin).Seconds(), plan, *r)
 		}
 	}
-	for range min((n+4)/5, 4) { // A set-up costs as much as two rounds.
+	for range min((n+4)/5, 4) { // A lab for every five rounds, since each needs a set-up.
 		t.Run("lab", func(t *testing.T) {
 			t.Parallel()
 			for before := int64(-1); drawn.Load() > before && drawn.Load() < int64(n); { // a set-up that fails is not repeated for ever

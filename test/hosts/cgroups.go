@@ -49,7 +49,7 @@ for group in "$1/.." "$1"; do
 done`
 
 // needsFairShares reports whether hosts without limits need groups too. In cgroup v1 the pods of all labs would
-// otherwise compete with each single agent and API server, and leave those a twentieth of a processor.
+// otherwise outweigh each agent and API server, whose requests then time out.
 func needsFairShares() bool { return !measures && !HasCgroupV2() && checkControllers() == nil }
 
 // addGroups creates the cgroups that limit a host, which outlive its boots. The anchor removes them.
