@@ -46,7 +46,10 @@ type Config struct {
 	// Variables returns the lines of EnvironmentFile for the start that is about to begin; nil = there never are any.
 	Variables       func(ctx context.Context) string
 	EnvironmentFile string // exists only during a start with variables
-	Log             *slog.Logger
+	// StartDropIns returns drop-ins, by unit, for the start that is about to begin; nil = there never are any.
+	StartDropIns   func(ctx context.Context) map[string]string
+	StartDropInDir string // /run/systemd/system
+	Log            *slog.Logger
 }
 
 // Hot keeps a unit running on a standby; see package hotstandby.
@@ -80,6 +83,9 @@ func (u *Units) Check(ctx context.Context) error {
 // startRetryPause is the pause before a unit is started again.
 const startRetryPause = 300 * time.Millisecond
 
+// reloadLimit ends the wait for systemd to forget the drop-ins of a start. It reloads all the same.
+const reloadLimit = time.Second
+
 // slowFailure is the time after which a failed start may be due to a slow datastore. The API server gives up on that
 // after 20 s, and exits at once on wrong settings.
 const slowFailure = 15 * time.Second
@@ -96,6 +102,14 @@ func (u *Units) Start(ctx context.Context) error {
 	if u.cfg.Variables != nil {
 		u.setVariables(u.cfg.Variables(ctx))
 		defer u.setVariables("") // a later restart, by systemd or by hand, must not get them
+	}
+	if u.cfg.StartDropIns != nil {
+		u.setStartDropIns(ctx, u.cfg.StartDropIns(ctx))
+		defer func() {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reloadLimit)
+			defer cancel()
+			u.setStartDropIns(ctx, nil)
+		}()
 	}
 	for i, unit := range u.cfg.Units {
 		if u.cfg.Hot != nil {
@@ -337,6 +351,9 @@ const killWholeUnit = "# Nothing of it may outlive the lease.\nKillMode=control-
 // lease they would be part of a second master. The exception is a unit with Delegate=, such as k3s: what it leaves
 // behind are the node's containers.
 func (u *Units) InstallDropIns(ctx context.Context) error {
+	if u.cfg.StartDropIns != nil {
+		u.setStartDropIns(ctx, nil) // of an agent that was killed during a start
+	}
 	changed := false
 	for _, unit := range u.cfg.Units {
 		if !strings.HasSuffix(unit, ".service") {

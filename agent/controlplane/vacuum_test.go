@@ -119,3 +119,43 @@ func TestDropInGetsVariablesLater(t *testing.T) {
 		}
 	}
 }
+
+func TestWithoutVacuum(t *testing.T) {
+	for argument, added := range map[string]string{
+		"sqlite:///a.db":                       "?" + skipVacuum,
+		"--endpoint=sqlite:///a.db?x=1":        "&" + skipVacuum,
+		"-endpoint=sqlite:///a.db":             "?" + skipVacuum,
+		"sqlite:///a.db?" + skipVacuum:         "",
+		"exec kine --endpoint sqlite:///a.db":  "",
+		"--endpoint=postgres://localhost/kine": "",
+	} {
+		if got := WithoutVacuum(argument); got != argument+added {
+			t.Errorf("%s became %s", argument, got)
+		}
+	}
+}
+
+// TestDropInLastsOneStart also checks a start that fails, and the file that a killed agent has left.
+func TestDropInLastsOneStart(t *testing.T) {
+	for _, failure := range []error{nil, errors.New("no")} {
+		u, f := setup(t)
+		f.err["start a.service"] = failure
+		u.cfg.StartDropInDir = t.TempDir()
+		manager := &reading{fake: f, path: filepath.Join(u.cfg.StartDropInDir, "a.service.d", startDropInName)}
+		u.cfg.Manager = manager
+		u.cfg.StartDropIns = func(context.Context) map[string]string { return map[string]string{"a.service": "text"} }
+		err := u.Start(t.Context())
+		if !errors.Is(err, failure) || manager.read != "text" || f.calls[0] != "reload " || f.calls[len(f.calls)-1] != "reload " {
+			t.Errorf("the unit got %q after %q: %v", manager.read, f.calls, err)
+		}
+		if _, err := os.Stat(manager.path); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the file remains after a start that ended with %v", failure)
+		}
+		if err := errors.Join(os.WriteFile(manager.path, nil, 0o600), u.InstallDropIns(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(manager.path); !errors.Is(err, os.ErrNotExist) {
+			t.Error("the next agent leaves the file")
+		}
+	}
+}

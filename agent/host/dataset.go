@@ -12,12 +12,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"relevo.dev/relevo/agent/controlplane"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/replica/etcd"
 	"relevo.dev/relevo/agent/replica/files"
 	"relevo.dev/relevo/agent/replica/kine"
 	"relevo.dev/relevo/agent/replica/revlog"
 	"relevo.dev/relevo/health/storage"
+	"relevo.dev/relevo/systemd"
 )
 
 // Dataset is the real [Data]. It manages the datastore and the identity of this host's control plane, and the replica
@@ -130,6 +132,24 @@ func (d *Dataset) canSkipVacuum(ctx context.Context) bool {
 		return false
 	}
 	return !mostlyFree
+}
+
+// shortVacuum is a VACUUM that takes less time than the two reloads of systemd that would avoid it.
+const shortVacuum = 5 * time.Second
+
+// withoutVacuum returns drop-ins, by unit, with which the owner's kine skips a long VACUUM in a takeover.
+func (d *Dataset) withoutVacuum(ctx context.Context, manager *systemd.Manager, units []string) map[string]string {
+	if d.RebuildTime() < shortVacuum || !d.canSkipVacuum(ctx) {
+		return nil
+	}
+	dropIns := map[string]string{}
+	for _, unit := range units {
+		var err error
+		if dropIns[unit], err = manager.EditCommand(ctx, unit, controlplane.WithoutVacuum); err != nil {
+			d.log.Warn("cannot read a unit's command, so kine may rebuild the datastore first", "unit", unit, "err", err)
+		}
+	}
+	return dropIns
 }
 
 // File returns the path of the control plane's own database.

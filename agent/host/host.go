@@ -138,6 +138,11 @@ func New(cfg Config) (*Host, error) {
 			}
 			return inspector.K3sWithoutVacuum(ctx)
 		}
+	} else if !kind.Pods {
+		unitConfig.StartDropInDir = "/run/systemd/system"
+		unitConfig.StartDropIns = func(ctx context.Context) map[string]string {
+			return data.withoutVacuum(ctx, manager, candidate.ControlPlane.Units)
+		}
 	}
 	standby, notHotReason := newHotStandby(cfg, manager, follower)
 	if standby != nil {

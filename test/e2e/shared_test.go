@@ -19,6 +19,7 @@ func TestOutages(t *testing.T) {
 	s.runSlow("OldImage", oldImageTest)
 	s.runSlow("ByHand", byHandTest)
 	s.runSlow("SlowDatastore", slowDatastoreTest)
+	s.runSlow("Vacuum", unitsVacuumTest)
 	s.runSlow("Foreign", foreignTest)
 }
 

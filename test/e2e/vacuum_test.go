@@ -56,6 +56,28 @@ func k3sVacuumTest(t *testing.T, c *cluster) {
 	}))
 }
 
+// unitsVacuumTest checks the same for the owner's kine, whose unit stays as it was.
+func unitsVacuumTest(t *testing.T, c *cluster) {
+	const kineUnit = "kine.service"
+	const showCommand = "systemctl cat " + kineUnit + "; systemctl show -p NeedDaemonReload -p DropInPaths " + kineUnit
+	first, standby := c.waitHealed(), c.nodes[1]
+	client := kinetest.NewClient(fmt.Sprintf("127.0.0.1:%d", hosts.KinePort), first.DialContext)
+	defer client.Close()
+	writeBallast(t, client, 12)
+	before := standby.must(t, showCommand)
+	first.switchOver(t, standby.Name)
+	if c.waitHealed() != standby || standby.unitHasVacuumed(t, kineUnit) {
+		t.Error("the takeover has waited for a VACUUM")
+	}
+	if after := standby.must(t, showCommand); after != before {
+		t.Errorf("the unit was\n%s\nand is\n%s", before, after)
+	}
+	standby.must(t, "systemctl restart "+kineUnit)
+	if !standby.unitHasVacuumed(t, kineUnit) {
+		t.Error("a restart has left out the VACUUM")
+	}
+}
+
 // switchToStandby has the master hand over, and returns the next one.
 func (c *cluster) switchToStandby(master *node) *node {
 	next := c.nodes[0]
@@ -80,7 +102,10 @@ func (n *node) k3sKine(t *testing.T) *kinetest.Client {
 
 // writeBallast fills the datastore of k3s with keys that the API server does not read. It returns their revisions.
 func (n *node) writeBallast(t *testing.T, megabytes int) map[string]int64 {
-	client := n.k3sKine(t)
+	return writeBallast(t, n.k3sKine(t), megabytes)
+}
+
+func writeBallast(t *testing.T, client *kinetest.Client, megabytes int) map[string]int64 {
 	ctx := within(t, 20*time.Minute)
 	prefix := fmt.Sprintf("%sballast-%d/", customPrefix, time.Now().UnixNano())
 	value := strings.Repeat("x", ballastBytes)
@@ -103,8 +128,10 @@ func (n *node) k3sDatastoreMB(t *testing.T) float64 {
 }
 
 // hasVacuumed reports whether kine has rebuilt its database at the last start of the k3s server.
-func (n *node) hasVacuumed(t *testing.T) (did bool) {
-	const ofLastStart = "journalctl -o cat _SYSTEMD_INVOCATION_ID=$(systemctl show --value -p InvocationID " + hosts.K3sUnit + ")"
+func (n *node) hasVacuumed(t *testing.T) bool { return n.unitHasVacuumed(t, hosts.K3sUnit) }
+
+func (n *node) unitHasVacuumed(t *testing.T, unit string) (did bool) {
+	ofLastStart := "journalctl -o cat _SYSTEMD_INVOCATION_ID=$(systemctl show --value -p InvocationID " + unit + ")"
 	ok(t, hosts.Until(stepContext(t), "kine's line about its VACUUM", func(ctx context.Context) error {
 		line, err := n.Script(ctx, ofLastStart+" | grep 'Startup VACUUM'")
 		did = strings.Contains(line, "completed")
