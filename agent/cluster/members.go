@@ -12,11 +12,11 @@ import (
 )
 
 // KnownMembers returns all members, sorted by name. It leaves out removed members, which gossip remembers for a day.
-// After a start, gossip never learns of a member that is off. So once this host has found the others, an enrolled
+// After a start, gossip never learns of a member that is off. So once this host has looked for the others, an enrolled
 // member that gossip lacks is listed as failed.
 func (d *Directory) KnownMembers() (members []gossip.Member) {
 	roster := d.Roster()
-	poolReady := d.Pool.Ready()
+	searched := d.Pool.Searched()
 	inPool := map[string]bool{d.Config.Node: true}
 	for _, m := range d.Pool.Members() {
 		inPool[m.Node] = true
@@ -25,7 +25,7 @@ func (d *Directory) KnownMembers() (members []gossip.Member) {
 		}
 	}
 	for _, enrolled := range roster.Members {
-		if poolReady && !inPool[enrolled.Node] {
+		if searched && !inPool[enrolled.Node] {
 			members = append(members, d.asFailedMember(enrolled))
 		}
 	}

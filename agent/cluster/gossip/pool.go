@@ -90,6 +90,7 @@ type Pool struct {
 	running  bool       // serf is not shut down
 	tags     map[string]string
 	ready    bool
+	searched bool
 	left     bool
 	peers    *peersFile
 	nextPeer int // the next one of peers to try
@@ -224,6 +225,14 @@ func (p *Pool) Ready() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.ready
+}
+
+// Searched reports whether this host is [Pool.Ready], or has tried a first round of joining in vain. From then on a
+// member that is missing is away, and not just yet to be met.
+func (p *Pool) Searched() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.ready || p.searched
 }
 
 // Err returns an [ErrNameConflict] while another host uses this host's name, else nil. The pool

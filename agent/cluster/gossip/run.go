@@ -314,6 +314,7 @@ func (p *Pool) joinRound(ctx context.Context, s *serf.Serf) (alone bool) {
 		alone = alone && (m.Name == p.cfg.Node || m.Status != serf.StatusAlive)
 	}
 	p.mu.Lock()
+	p.searched = true
 	if all == 0 || !alone {
 		p.ready = true
 	}

@@ -74,7 +74,7 @@ func (k *Keeper) follow(ctx context.Context, client *kube.Client) {
 	for wait.On(ctx, changed) {
 		backoff := wait.Backoff{First: settleTime, Longest: time.Minute}
 		for wait.For(ctx, backoff.Next()) {
-			if !k.cluster.Pool.Ready() { // members would seem to have left
+			if !k.cluster.Pool.Searched() { // members would seem to have left
 				continue
 			}
 			state, err := Read(ctx, client)
