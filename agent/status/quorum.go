@@ -160,7 +160,8 @@ func (in observations) describeQuorumLoss(s api.Status) string {
 
 // describeWhatStillWorks tells what a cluster without a quorum has left.
 func (in observations) describeWhatStillWorks(s api.Status) string {
-	const others = "programs on the other hosts go on, but Kubernetes starts no new ones"
+	// A kubelet learns of its pods from the API, so after a blackout nothing runs.
+	const others = "no service can start until the quorum is back: a host that has booted since runs none, and the others keep only what runs already"
 	m := s.Master
 	switch {
 	case m == nil && in.view.Holder == "":
