@@ -37,7 +37,7 @@ var families = []Family{
 	{"relevo_voters", Gauge, nil, "Voters in the Raft configuration. Only on voters and candidates."},
 	{"relevo_paused", Gauge, nil, "1 while automatic failover is paused. Only on voters and candidates."},
 	{"relevo_failover_possible", Gauge, nil, "1 if the cluster would survive the loss of the master now, as relevo status says. Only on the arbiter, and on voters without a quorum."},
-	{"relevo_manual_failover_accepted", Gauge, nil, "1 if this host has accept_manual_failover, and the cluster has too few hosts for an automatic one."},
+	{"relevo_manual_failover_accepted", Gauge, nil, "1 if a member has accept_manual_failover, and the cluster has too few hosts for an automatic one."},
 	{"relevo_master_changes_total", Counter, []string{"kind"}, "Changes of the master that this agent has seen: automatic, or asked (by a person)."},
 	{"relevo_members", Gauge, []string{"status"}, "Members that are alive, failed or left."},
 	{"relevo_member_condition", Gauge, []string{"node", "type"}, "1 for each active condition that a member last gossiped, even a lost member."},

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/gossip"
 )
 
 // tooFewHosts reports whether the cluster lacks the hosts for three voters. If it has them and they do not vote, that
@@ -14,13 +15,20 @@ func (in observations) tooFewHosts(voters int) bool {
 
 // manualAccepted reports whether the owner has accepted, on any member, that failover is manual.
 func (in observations) manualAccepted(q api.Quorum) bool {
-	accepts := func(node string) bool { return in.answers[node].AcceptsManual }
-	return q.HaveQuorum && in.tooFewHosts(q.Voters) && slices.ContainsFunc(in.answered(), accepts)
+	return q.HaveQuorum && in.tooFewHosts(q.Voters) && in.anyAcceptsManual()
 }
 
-// acceptsManualFailover is this host's part of [observations.manualAccepted], for the metrics.
+// anyAcceptsManual reports whether a member has accept_manual_failover. For one that is silent, its last word counts.
+func (in observations) anyAcceptsManual() bool {
+	says := func(node string) bool { return in.answers[node].AcceptsManual }
+	said := func(m gossip.Member) bool { return !in.hasAnswered(m.Node) && in.remembered[m.Node].AcceptsManual }
+	return slices.ContainsFunc(in.answered(), says) || slices.ContainsFunc(in.members, said)
+}
+
+// acceptsManualFailover is [observations.manualAccepted] for the metrics, which ask nobody.
 func (r *Reporter) acceptsManualFailover(voters int) bool {
-	return r.cluster.Live.Load().AcceptManualFailover && observations{members: r.cluster.KnownMembers()}.tooFewHosts(voters)
+	in := observations{members: r.cluster.KnownMembers(), remembered: r.remembered.Load().Hosts}
+	return in.tooFewHosts(voters) && (r.cluster.Live.Load().AcceptManualFailover || in.anyAcceptsManual())
 }
 
 // markManual sets [api.Failover.Manual] if it is accepted and a standby is ready, with the key that a recovery needs.

@@ -53,7 +53,7 @@ func (r *Reporter) featureProblems() (problems []api.Problem) {
 	for _, feature := range r.parts.Features.Problems {
 		problems = append(problems, feature.Problems()...)
 	}
-	r.cluster.SetTag(cluster.TagProblems, digestOf(persistent(problems)))
+	r.cluster.SetTag(cluster.TagProblems, digestOf(persistent(problems), r.cluster.Live.Load().AcceptManualFailover))
 	return problems
 }
 

@@ -20,12 +20,13 @@ import (
 )
 
 // Some problems are known to one host only, and do not end when that is switched off: see [api.Code.Persists]. Each
-// member gossips a digest of these. The others fetch them when it changes, and store them.
+// member gossips a digest of these. The others fetch them when it changes, and store them. The same goes for its
+// accept_manual_failover, which counts for the whole cluster.
 
 const (
 	memoryFile     = "problems.json"
 	maxMemoryBytes = 4 << 20
-	// noProblems is the digest of an empty list. A member without a digest has not looked yet.
+	// noProblems is the digest if there is nothing to remember. A member without a digest has not looked yet.
 	noProblems = "0"
 )
 
@@ -36,8 +37,9 @@ type problemMemory struct {
 }
 
 type hostProblems struct {
-	Digest   string        `json:"digest"`
-	Problems []api.Problem `json:"problems"`
+	Digest        string        `json:"digest"`
+	Problems      []api.Problem `json:"problems"`
+	AcceptsManual bool          `json:"accepts_manual,omitempty"`
 }
 
 // persistent returns those of a host's problems that hold while it is off.
@@ -45,12 +47,13 @@ func persistent(all []api.Problem) []api.Problem {
 	return limited(slices.DeleteFunc(slices.Clone(all), func(p api.Problem) bool { return !p.Code.Persists() }))
 }
 
-// digestOf identifies problems without their sentences, in which an age may grow.
-func digestOf(problems []api.Problem) string {
-	if len(problems) == 0 {
+// digestOf identifies what the others remember of a host. It leaves out the problems' sentences, in which an age may grow.
+func digestOf(problems []api.Problem, acceptsManual bool) string {
+	if len(problems) == 0 && !acceptsManual {
 		return noProblems
 	}
 	sum := crc32.NewIEEE()
+	fmt.Fprintln(sum, acceptsManual)
 	for _, p := range problems {
 		fmt.Fprintln(sum, p.Code, p.Case, p.Values)
 	}
@@ -80,19 +83,27 @@ func (r *Reporter) rememberProblems(ctx context.Context) {
 	members := r.cluster.Pool.Watch()
 	defer r.cluster.Pool.Unwatch(members)
 	unsaved := false
+	reloaded := r.cluster.Live.Replaced()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-members:
+		case <-reloaded:
+			reloaded = r.cluster.Live.Replaced()
+			r.refreshDigest()
 		case <-r.parts.Events.Measured():
-			if !r.cluster.StateDiskFailed() { // the features would report their files as missing
-				r.featureProblems()
-			}
+			r.refreshDigest()
 		}
 		if unsaved = r.refreshMemory(ctx) || unsaved; unsaved && !r.cluster.StateDiskFailed() {
 			unsaved = !r.saveMemory()
 		}
+	}
+}
+
+func (r *Reporter) refreshDigest() {
+	if !r.cluster.StateDiskFailed() { // the features would report their files as missing
+		r.featureProblems()
 	}
 }
 
@@ -115,9 +126,9 @@ func (r *Reporter) refreshMemory(ctx context.Context) (changed bool) {
 				continue // the next measurement tries again
 			}
 			problems := persistent(summary.Problems)
-			digest = digestOf(problems)
+			digest = digestOf(problems, summary.AcceptsManual)
 			sanitize.All(&problems, maxProblems)
-			hosts[m.Node] = hostProblems{digest, problems}
+			hosts[m.Node] = hostProblems{digest, problems, summary.AcceptsManual}
 		}
 	}
 	if maps.EqualFunc(hosts, before.Hosts, func(x, y hostProblems) bool { return x.Digest == y.Digest }) {
