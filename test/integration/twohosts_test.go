@@ -24,6 +24,14 @@ func exportsManualFailover(h *testcluster.Host) bool {
 	})
 }
 
+// acceptManualFailover changes that key as a reload does.
+func acceptManualFailover(h *testcluster.Host, accept bool) {
+	next := *h.Config
+	next.AcceptManualFailover = accept
+	reloaded, _ := h.Config.Reload(&next)
+	h.Agent.Cluster.Live.Store(reloaded)
+}
+
 // TestManualFailover: two hosts are healthy once the owner accepts it on one, and each real fault stays critical.
 func TestManualFailover(t *testing.T) {
 	testcluster.Run(t, "n1 n2", func(t *testing.T, w *testcluster.World) {
@@ -42,10 +50,7 @@ func TestManualFailover(t *testing.T) {
 		w.Until(2*time.Minute, "n2 replicates", func() bool { return n2.CopyRevision() > 0 })
 		awaitCritical(n2, api.CodeFewVoters)
 
-		next := *n1.Config
-		next.AcceptManualFailover = true
-		reloaded, _ := n1.Config.Reload(&next)
-		n1.Agent.Cluster.Live.Store(reloaded)
+		acceptManualFailover(n1, true)
 		healthy()
 		if !exportsManualFailover(n1) {
 			t.Error("the metrics lack the acceptance")
@@ -60,6 +65,77 @@ func TestManualFailover(t *testing.T) {
 		awaitCritical(n1, api.CodeNoFailoverUnready)
 		n1.Crash()
 		awaitCritical(n2, api.CodeNoQuorum)
+	})
+}
+
+// TestManualFailoverOutlastsItsHost: the acceptance holds while the host with the key is off, and ends with the key.
+func TestManualFailoverOutlastsItsHost(t *testing.T) {
+	testcluster.Run(t, "n1 n2", func(t *testing.T, w *testcluster.World) {
+		n1, n2 := w.Host("n1"), w.Host("n2")
+		holds := func(when string) {
+			t.Helper()
+			time.Sleep(time.Minute)
+			_, advised := n1.ProblemWith(api.CodeNoFailoverSwitchOn)
+			if _, few := n1.ProblemWith(api.CodeFewVoters); few || !advised || !exportsManualFailover(n1) {
+				t.Errorf("%s n1 says %s", when, n1.Says())
+			}
+		}
+		w.StartReplicating()
+		acceptManualFailover(n2, true)
+		time.Sleep(2 * time.Second)
+		n2.Crash()
+		holds("without n2")
+		n1.Crash()
+		n1.Boot()
+		holds("after its boot")
+
+		n2.Config.AcceptManualFailover = true
+		n2.Boot()
+		n1.ListsOnly()
+		acceptManualFailover(n2, false)
+		time.Sleep(2 * time.Second)
+		n2.Crash()
+		awaitCritical(n1, api.CodeFewVoters)
+		if exportsManualFailover(n1) {
+			t.Error("the metrics still have the acceptance")
+		}
+	})
+}
+
+// TestOnlyMasterBoots: after a blackout the host that stays off is still a member, and nobody is told to add one.
+func TestOnlyMasterBoots(t *testing.T) {
+	testcluster.Run(t, "n1 n2", func(t *testing.T, w *testcluster.World) {
+		n1 := w.Host("n1")
+		n1.Config.AcceptManualFailover = true
+		w.StartReplicating()
+		w.Host("n2").Crash()
+		n1.Crash()
+		n1.Boot()
+		w.Until(3*time.Minute, "the advice is to switch n2 on", func() bool {
+			if says := n1.Says(); strings.Contains(says, "add a second host") {
+				t.Fatalf("n1 says %s", says)
+			}
+			p, _ := n1.ProblemWith(api.CodeNoFailoverSwitchOn)
+			return strings.Contains(p.Do, "switch n2 on")
+		})
+		if ms, err := n1.Ask().Members(t.Context()); err != nil || len(ms.Members) != 2 || ms.Members[1].Status != "failed" {
+			t.Errorf("the members are %+v, %v", ms, err)
+		}
+	})
+}
+
+// TestOnlyStandbyBoots: without a quorum after a blackout nothing runs, and status does not claim the opposite.
+func TestOnlyStandbyBoots(t *testing.T) {
+	testcluster.Run(t, "n1 n2", func(t *testing.T, w *testcluster.World) {
+		n2 := w.Host("n2")
+		w.StartReplicating()
+		w.Host("n1").Crash()
+		n2.Crash()
+		n2.Boot()
+		time.Sleep(time.Minute)
+		if p := awaitProblem(n2, api.CodeNoQuorum); !strings.Contains(p.Why, "no service can start until the quorum is back") {
+			t.Errorf("n2 says %s", n2.Says())
+		}
 	})
 }
 
