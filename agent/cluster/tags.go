@@ -28,7 +28,7 @@ const (
 	TagNotify        = "no" // flags and digests of package notify
 	TagBackups       = "b"  // version of the expectation of package backup
 	TagBackupKeys    = "bk" // digest of the generated keys for backups that it holds
-	TagProblems      = "x"  // digest of its problems that persist while it is off
+	TagProblems      = "x"  // digest of what holds while it is off: some problems, and accept_manual_failover
 	TagCloudy        = "y"  // address:port of this host in Cloudy's ring
 	TagReplicaAge    = "l"  // api.CopyAge of a standby
 	TagTrust         = "k"  // Roster.Version
@@ -37,6 +37,7 @@ const (
 	TagAbsence       = "g"  // its planned Absence
 	TagProcess       = "i"  // differs with each start of the agent
 	TagDomains       = "d"  // digests of its peerings, and of its lists from other domains
+	TagIngress       = "u"  // it has a pod of the ingress that serves; package spread sets it
 
 	TagDiskFailed = "e" // see DiskFailed
 )
@@ -65,6 +66,13 @@ func (d *Directory) SetTag(key, value string) {
 	if !same {
 		d.GossipTags()
 	}
+}
+
+// Tag returns the value that a component has set with [Directory.SetTag].
+func (d *Directory) Tag(key string) string {
+	d.tags.mu.Lock()
+	defer d.tags.mu.Unlock()
+	return d.tags.values[key]
 }
 
 // GossipTags gossips the present state of this host, if it has changed. It does not wait.
@@ -161,6 +169,9 @@ func Conditions(m gossip.Member) []health.Type {
 	}
 	return digest.Types
 }
+
+// ServesIngress reports whether a member gossips [TagIngress].
+func ServesIngress(m gossip.Member) bool { return m.Tags[TagIngress] != "" }
 
 // TagNumber parses the decimal number in a tag's value. It returns 0 if there is none.
 func TagNumber(s string) uint64 {

@@ -25,6 +25,8 @@ type CandidateReport struct {
 	Doubt bool `json:",omitempty"`
 	// DiskBusy means that its disk does not finish a write now, so a promotion would take long.
 	DiskBusy bool `json:",omitempty"`
+	// Ingress means that it has its own pod of the ingress, so it serves clients without the lost master's.
+	Ingress bool `json:",omitempty"`
 	// OwnTerm is the term in which it last wrote its own datastore as the master. It is set only if the host has no
 	// newer replica and could serve that datastore again (R5); otherwise it is 0.
 	OwnTerm uint64 `json:",omitempty"`

@@ -175,6 +175,9 @@ func (a *Arbiter) chooseSuccessor(now Time, forced bool, j *Judgement) string {
 		if r.DiskBusy {
 			note += "; its disk is busy"
 		}
+		if r.Ingress {
+			note += "; it serves the ingress"
+		}
 		j.Notes = append(j.Notes, note)
 		if best == nil || isBetter(r, *best) {
 			best = &r
@@ -222,20 +225,25 @@ func (a *Arbiter) rank(now Time, r report, wanted string, forced bool) int {
 }
 
 // compareData returns a positive number if x is the better successor, a negative number if y is, and 0 if neither. It
-// prefers the higher revision, then the host whose disk is not busy. If both hosts have every acknowledged write, the
-// disk decides first.
+// prefers the higher revision, then the host that would serve sooner: one whose disk is not busy, and then one that
+// serves the ingress. If both hosts have every acknowledged write, the revision decides last.
 func (a *Arbiter) compareData(x, y report) int {
-	byDisk := 0
-	if x.DiskBusy != y.DiskBusy {
-		byDisk = 1
-		if x.DiskBusy {
-			byDisk = -1
-		}
+	sooner := cmp.Or(preferTrue(!x.DiskBusy, !y.DiskBusy), preferTrue(x.Ingress, y.Ingress))
+	if sooner != 0 && a.hasAllWrites(x) && a.hasAllWrites(y) {
+		return sooner
 	}
-	if byDisk != 0 && a.hasAllWrites(x) && a.hasAllWrites(y) {
-		return byDisk
+	return cmp.Or(cmp.Compare(x.takeoverRevision(), y.takeoverRevision()), sooner)
+}
+
+// preferTrue compares like [cmp.Compare], with true above false.
+func preferTrue(x, y bool) int {
+	switch {
+	case x == y:
+		return 0
+	case x:
+		return 1
 	}
-	return cmp.Or(cmp.Compare(x.takeoverRevision(), y.takeoverRevision()), byDisk)
+	return -1
 }
 
 // inSyncHosts returns the hosts that the voters should now record as having the newest data: the serving holder, and

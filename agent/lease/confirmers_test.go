@@ -129,3 +129,36 @@ func TestAckTellsOfConfirmers(t *testing.T) {
 		t.Errorf("the host is %v, and its gate is open: %v", h.Phase(), g.IsOpen())
 	}
 }
+
+// TestIngressIsOnlyAPreference: it decides among standbys that have the same acknowledged writes, and never otherwise.
+func TestIngressIsOnlyAPreference(t *testing.T) {
+	both := []Confirmer{{Node: "n2"}, {Node: "n3"}}
+	for _, c := range []struct {
+		what       string
+		confirming []Confirmer
+		change     func(n3 *CandidateReport)
+		want       string
+	}{
+		{"the same revision", nil, func(*CandidateReport) {}, "n3"},
+		{"it is behind", nil, func(r *CandidateReport) { r.Revision-- }, "n2"},
+		{"it is behind by what nobody was promised", both, func(r *CandidateReport) { r.Revision-- }, "n3"},
+		{"only the other confirms", both[:1], func(*CandidateReport) {}, "n2"},
+		{"it is not ready", both, func(r *CandidateReport) { r.Ready = false }, "n2"},
+		{"its disk is busy", both, func(r *CandidateReport) { r.DiskBusy = true }, "n2"},
+		{"its rehearsal has failed", both, func(r *CandidateReport) { r.Doubt = true }, "n2"},
+	} {
+		f := firstTerm()
+		f.InSync = append(f.InSync, "n3")
+		f.Confirmers.Members = c.confirming
+		a := arbiterOf(f)
+		n2, n3 := readyReport("n2", standbyMachine), readyReport("n3", 3)
+		n2.Priority = 1
+		n3.Ingress = true
+		c.change(&n3.CandidateReport)
+		a.Step(2*time.Second, n2)
+		a.Step(2*time.Second, n3)
+		if j := a.Judge(2 * time.Second); j.To != c.want {
+			t.Errorf("%s: %q would follow, want %s: %q", c.what, j.To, c.want, j.Notes)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/test/testcluster"
 )
@@ -101,6 +102,41 @@ func TestBorrowUntilPromoted(t *testing.T) {
 			t.Errorf("the master is %q, and the address of n2 is %+v", w.Master(), a)
 		}
 	})
+}
+
+// TestStandbyWithIngress: the address and the term go to a standby that serves the ingress, if it can take over.
+func TestStandbyWithIngress(t *testing.T) {
+	for name, c := range map[string]struct {
+		before           func(w *testcluster.World, n3 *testcluster.Host)
+		borrower, master string
+	}{
+		"both are sound": {func(*testcluster.World, *testcluster.Host) {}, "n3", "n3"},
+		"it has booted since": {func(w *testcluster.World, n3 *testcluster.Host) {
+			n3.Crash()
+			n3.Boot()
+			w.Steady("n1", 1)
+		}, "n2", "n2"},
+		"it lacks a write": {func(w *testcluster.World, n3 *testcluster.Host) {
+			n3.FreezeCopy()
+			w.Host("n1").Request()
+		}, "", "n2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testcluster.Founded(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) {
+				n2, n3 := w.Host("n2"), w.Host("n3")
+				n3.Agent.Cluster.SetTag(cluster.TagIngress, "1")
+				c.before(w, n3)
+				time.Sleep(3 * time.Second)
+				w.Host("n1").Unplug()
+				if got := atAddress(3*time.Second, n2, n3); c.borrower != "" && !slices.Equal(got, []string{c.borrower}) {
+					t.Errorf("%v have borrowed the address", got)
+				}
+				if next := w.Follows("n1", 2); next.Name != c.master {
+					t.Errorf("%s is the master", next.Name)
+				}
+			})
+		})
+	}
 }
 
 // borrowsUnguarded cuts the power of master and voter. It reports whether the standby has the address at any moment

@@ -14,7 +14,7 @@ import (
 
 // The lease protects only the API, but clients also reach DNS and the ingress at the virtual IP. So while no host
 // answers for the address, one candidate serves it without the lease, for all ports but the API's. The last master
-// comes first, and retains it. The standbys follow in the order of their names, and borrow it.
+// comes first, and retains it. The standbys follow, and borrow it: see [standbyView.rank].
 //
 // A host takes the address only after a "silence": a time in which no host answers its ARP probes. A standby also asks
 // witnesses (witness.go). "Heartbeats" are those of the master's replication stream.
@@ -107,11 +107,16 @@ func (v standbyView) isServingMaster(m gossip.Member) bool {
 	return m.Node == v.fact.Holder && m.Status == gossip.Alive && serves
 }
 
-// rank counts the live standbys whose names come before this one's.
+// rank counts the live standbys that come before this one. Those that serve the ingress come first, and then the name decides.
 func (v standbyView) rank(members []gossip.Member) (rank int) {
+	serves := slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Node == v.node && cluster.ServesIngress(m) })
 	for _, m := range members {
 		isStandby := m.Node != v.fact.Holder && m.Tags[cluster.TagCandidate] != ""
-		if isStandby && m.Status == gossip.Alive && m.Node < v.node {
+		comesFirst := m.Node < v.node
+		if cluster.ServesIngress(m) != serves {
+			comesFirst = !serves
+		}
+		if isStandby && m.Status == gossip.Alive && comesFirst {
 			rank++
 		}
 	}

@@ -66,6 +66,7 @@ func (c *Checker) Report(now lease.Time, phase lease.Phase, running bool) lease.
 	}
 	report.Doubt = doubt != "" || c.takeoverMayFail(s.ownData)
 	report.DiskBusy = c.diskBusy(now)
+	report.Ingress = c.cluster.Tag(cluster.TagIngress) != ""
 	c.scheduleReadAhead(report)
 	if promotable := report.Ready && !report.NeverPromote; c.promotable.Swap(promotable) != promotable {
 		wait.Wake(c.promotableChanged)
