@@ -13,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/addons/maintenance/poweroff"
 	"relevo.dev/relevo/agent/addons/maintenance/renumber"
+	"relevo.dev/relevo/agent/addons/maintenance/spread"
 	"relevo.dev/relevo/agent/addons/notify"
 	"relevo.dev/relevo/agent/addons/volumes/apps"
 	"relevo.dev/relevo/agent/addons/volumes/hostfence"
@@ -157,6 +158,7 @@ var guestCallsTold = map[string]bool{
 	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, activity.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false, backup.PathExpectation: false,
 	backup.PathGeneratedKeys:  false,
+	spread.PathIngress:        false,
 	mastership.PathConfirmers: false, synchronous.PathStore: false, reconnect.Path: false, pods.PathWitness: false, absence.Path: false, pods.PathLosses: false,
 	readiness.PathPosition: false, readiness.PathAcknowledged: false, losses.PathAcknowledge: false,
 	status.PathPods: false, workloads.PathList: false, workloads.PathSummary: false, workloads.PathMoves: false,

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"relevo.dev/relevo/agent/addons/domains"
+	"relevo.dev/relevo/agent/addons/maintenance/spread"
 	"relevo.dev/relevo/agent/addons/notify"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	"relevo.dev/relevo/agent/addons/volumes/volumelease"
@@ -44,7 +45,7 @@ import (
 )
 
 // callPaths lists all calls that agents answer each other.
-var callPaths = []string{reach.Path, mastership.PathConfirmers, synchronous.PathStore + "?term=1&machine=1", reconnect.Path, pods.PathWitness, absence.Path, pods.PathLosses, mastership.PathRenew, mastership.PathReport, mastership.PathRelease, mastership.PathRaftTerm, mastership.PathPledge, cluster.PathSummary, readiness.PathFacts, mastership.PathNote, ops.PathRequest, mastership.PathProbe, mastership.PathAddress, mastership.PathAddressYielded, status.PathSeen, membership.PathWho, cluster.PathCheck,
+var callPaths = []string{spread.PathIngress, reach.Path, mastership.PathConfirmers, synchronous.PathStore + "?term=1&machine=1", reconnect.Path, pods.PathWitness, absence.Path, pods.PathLosses, mastership.PathRenew, mastership.PathReport, mastership.PathRelease, mastership.PathRaftTerm, mastership.PathPledge, cluster.PathSummary, readiness.PathFacts, mastership.PathNote, ops.PathRequest, mastership.PathProbe, mastership.PathAddress, mastership.PathAddressYielded, status.PathSeen, membership.PathWho, cluster.PathCheck,
 	status.PathReach, status.PathAudit, cluster.PathHistory, ops.PathRevokeCredential, ops.PathIssueCredential, ops.PathListCredentials, ops.PathGranted, cluster.PathWebCertificate, status.PathDay, status.PathNodes, status.PathPods, activity.Path, drain.PathProve, switchover.PathTarget, switchover.PathPrepare, services.PathCatalog, domains.PathNews, domains.PathRecord, domains.PathCertify, domains.PathSign, trust.PathToken, trust.PathTokens, trust.PathAdmit, trust.PathCandidacy,
 	trust.PathRoster, trust.PathEnrol, trust.PathCertify, trust.PathCAKey, membership.PathDeclaration, cluster.PathMemberState, trust.PathRotation, membership.PathUnseat, membership.PathShun, mastership.PathReplica + "stream", mastership.PathReplica + "sums", mastership.PathReplica + "files", rolling.Path, membership.PathWatermark,
 	notify.PathSync, notify.PathRelay, notify.PathHook, volumelease.PathRenew, storage.PathLeasePods, storage.PathLeaseWitness, storage.PathLeaseSurrender, volumelease.PathPause}

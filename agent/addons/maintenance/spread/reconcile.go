@@ -21,6 +21,7 @@ const (
 	nodesPath       = kube.CoreV1 + "/nodes"
 	namespacesPath  = kube.CoreV1 + "/namespaces"
 	servicesPath    = namespacesPath + "/" + namespace + "/services"
+	podsPath        = namespacesPath + "/" + namespace + "/pods"
 	deploymentsPath = "/apis/apps/v1/namespaces/" + namespace + "/deployments"
 	autoscalersPath = "/apis/autoscaling/v1/namespaces/" + namespace + "/horizontalpodautoscalers"
 	configsPath     = "/apis/helm.cattle.io/v1/namespaces/" + namespace + "/helmchartconfigs"

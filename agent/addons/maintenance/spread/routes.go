@@ -44,7 +44,21 @@ type ingressPod struct {
 			}
 		}
 	}
-	Status struct{ PodIP string }
+	Status struct {
+		PodIP      string
+		Conditions []podCondition
+	}
+}
+
+type podCondition struct{ Type, Status string }
+
+func (p ingressPod) isReady() bool {
+	return slices.Contains(p.Status.Conditions, podCondition{"Ready", "True"})
+}
+
+// isSilent reports whether the pod has the usual entry point for HTTP, and does not answer there.
+func (p ingressPod) isSilent(ctx context.Context) bool {
+	return p.url("http") != "" && route{scheme: "http", path: "/"}.statusAt(ctx, p) == 0
 }
 
 // url returns the address of one of the two entry points that k3s's chart has, or "".
@@ -101,7 +115,7 @@ func (k *Keeper) CheckRoutes(ctx context.Context, host string) []api.Finding {
 	defer cancel()
 	member, _ := k.cluster.Member(host)
 	nodes, _ := client.NodeList(ctx)
-	all, routes := readIngress(ctx, client)
+	all, routes, _ := readIngress(ctx, client)
 	return k.routes.judge(host, missingRoute(ctx, all, pods.NodeOf(member, nil, nodes).Name, routes))
 }
 
@@ -124,18 +138,20 @@ func (w *routesWait) judge(host, missing string) []api.Finding {
 	return []api.Finding{finding}
 }
 
-// readIngress returns the pods of a Traefik that is spread, and some routes. After an error there are fewer or none.
-func readIngress(ctx context.Context, client *kube.Client) (all []ingressPod, routes []route) {
+// readIngress returns the pods of a Traefik that is spread, and some routes.
+func readIngress(ctx context.Context, client *kube.Client) (all []ingressPod, routes []route, err error) {
 	var traefik workload
-	if client.Get(ctx, deploymentsPath+"/traefik", &traefik.live) != nil || traefik.spreadTo() == 0 {
-		return nil, nil
+	if err := client.Get(ctx, deploymentsPath+"/traefik", &traefik.live); err != nil || traefik.spreadTo() == 0 {
+		return nil, nil, err
 	}
 	var labels []string
 	for key, value := range traefik.live.Spec.Selector.MatchLabels {
 		labels = append(labels, key+"="+value)
 	}
 	var podList struct{ Items []ingressPod }
-	_ = client.Get(ctx, namespacesPath+"/"+namespace+"/pods?fieldSelector=status.phase!=Failed&labelSelector="+strings.Join(labels, ","), &podList)
+	if err := client.Get(ctx, podsPath+"?fieldSelector=status.phase!=Failed&labelSelector="+strings.Join(labels, ","), &podList); err != nil {
+		return nil, nil, err
+	}
 	var ingresses struct {
 		Items []struct {
 			Spec struct {
@@ -147,7 +163,9 @@ func readIngress(ctx context.Context, client *kube.Client) (all []ingressPod, ro
 			}
 		}
 	}
-	_ = client.Get(ctx, "/apis/networking.k8s.io/v1/ingresses", &ingresses)
+	if err := client.Get(ctx, "/apis/networking.k8s.io/v1/ingresses", &ingresses); err != nil {
+		return nil, nil, err
+	}
 	for _, ingress := range ingresses.Items {
 		for _, rule := range ingress.Spec.Rules {
 			ours := cmp.Or(ingress.Spec.IngressClassName, "traefik") == "traefik"
@@ -158,7 +176,7 @@ func readIngress(ctx context.Context, client *kube.Client) (all []ingressPod, ro
 			}
 		}
 	}
-	return slices.DeleteFunc(podList.Items, func(p ingressPod) bool { return p.Metadata.DeletionTimestamp != "" }), routes
+	return slices.DeleteFunc(podList.Items, func(p ingressPod) bool { return p.Metadata.DeletionTimestamp != "" }), routes, nil
 }
 
 // missingRoute returns a route that a pod on another Node serves, and the pod on node does not. It returns "" if there
@@ -183,19 +201,25 @@ func missingRoute(ctx context.Context, all []ingressPod, node string, routes []r
 
 // isServedBy reports whether a pod answers the route's request with anything but 404.
 func (r route) isServedBy(ctx context.Context, pod ingressPod) bool {
+	status := r.statusAt(ctx, pod)
+	return status != 0 && status != http.StatusNotFound
+}
+
+// statusAt returns the status with which a pod answers the route's request; 0 = it does not.
+func (r route) statusAt(ctx context.Context, pod ingressPod) int {
 	ctx, cancel := context.WithTimeout(ctx, routesTimeout/3)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodHead, pod.url(r.scheme)+r.path, nil)
 	if err != nil {
-		return false
+		return 0
 	}
 	request.Host = r.host
 	// Only the status is read, and nothing secret is sent, so the certificate does not matter.
 	transport := http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: r.host}}
 	response, err := transport.RoundTrip(request)
 	if err != nil {
-		return false
+		return 0
 	}
 	response.Body.Close()
-	return response.StatusCode != http.StatusNotFound
+	return response.StatusCode
 }

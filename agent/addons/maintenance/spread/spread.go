@@ -2,7 +2,8 @@
 // host that gets the virtual IP then serves without waiting for Kubernetes.
 //
 // The master patches the two Deployments and Services, and labels Nodes. It leaves the manifests alone, which k3s
-// rewrites at each start, and the one HelmChartConfig, which is the owner's. decide.go is pure.
+// rewrites at each start, and the one HelmChartConfig, which is the owner's. decide.go is pure. ingress.go tells the
+// candidates whose pod serves.
 package spread
 
 import (
@@ -16,6 +17,7 @@ import (
 	"relevo.dev/relevo/agent/addons/masterloop"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/util/wait"
@@ -70,6 +72,7 @@ func (k *Keeper) follow(ctx context.Context, client *kube.Client) {
 			wg.Go(func() { client.WakeOnChange(ctx, path, changed) })
 		}
 		wg.Go(func() { k.wakeOnCandidates(ctx, changed) })
+		wg.Go(func() { k.followIngress(ctx, client) })
 	})
 	for wait.On(ctx, changed) {
 		backoff := wait.Backoff{First: settleTime, Longest: time.Minute}
@@ -94,17 +97,27 @@ func (k *Keeper) follow(ctx context.Context, client *kube.Client) {
 	}
 }
 
-func (k *Keeper) wakeOnCandidates(ctx context.Context, changed chan<- struct{}) {
+// wakeOnCandidates leaves a wake-up at once, and whenever the live candidates or these tags of theirs have changed.
+func (k *Keeper) wakeOnCandidates(ctx context.Context, changed chan<- struct{}, tags ...string) {
 	members := k.cluster.Pool.Watch()
 	defer k.cluster.Pool.Unwatch(members)
-	var before []string
-	for wait.On(ctx, members) {
-		now := k.cluster.Standbys(cluster.View{})
-		if !slices.Equal(now, before) {
+	alike := func(x, y gossip.Member) bool {
+		return x.Node == y.Node && !slices.ContainsFunc(tags, func(tag string) bool { return x.Tags[tag] != y.Tags[tag] })
+	}
+	var before []gossip.Member
+	for ok := true; ok; ok = wait.On(ctx, members) {
+		now := k.liveCandidates()
+		if !slices.EqualFunc(now, before, alike) {
 			wait.Wake(changed)
 		}
 		before = now
 	}
+}
+
+func (k *Keeper) liveCandidates() []gossip.Member {
+	return slices.DeleteFunc(k.cluster.KnownMembers(), func(m gossip.Member) bool {
+		return m.Status != gossip.Alive || m.Tags[cluster.TagCandidate] == ""
+	})
 }
 
 func (s State) findings(err error) (findings []api.Finding) {
