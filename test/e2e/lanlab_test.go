@@ -102,12 +102,16 @@ func (l *lanLab) addTraefik(on *node) {
 	l.create(systemPath+"/serviceaccounts", `{"metadata": {"name": "traefik"}}`)
 	l.create("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", `{"metadata": {"name": "traefik"},
 		"roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}, "subjects": [{"kind": "ServiceAccount", "namespace": "kube-system", "name": "traefik"}]}`)
-	l.addWorkload("deployments", "traefik", 1, "", preferring(on)+`"serviceAccountName": "traefik",
-		"containers": [{"name": "traefik", "image": "`+hosts.Traefik+`",
+	l.addWorkload("deployments", "traefik", 1, "", preferring(on)+`"serviceAccountName": "traefik", `+traefikContainers("")+",")
+	l.addLoadBalancer("traefik", "TCP", 80, 8000)
+}
+
+// traefikContainers returns that field of Traefik's pod. more are further fields of the container, each followed by a comma.
+func traefikContainers(more string) string {
+	return `"containers": [{"name": "traefik", "image": "` + hosts.Traefik + `", ` + more + `
 		"args": ["--entrypoints.web.address=:8000", "--entrypoints.websecure.address=:8443", "--entrypoints.websecure.http.tls=true",
 			"--providers.kubernetesingress", "--ping", "--global.checknewversion=false"],
-		"readinessProbe": {"httpGet": {"path": "/ping", "port": 8080}, "periodSeconds": 2, "timeoutSeconds": 5}}],`)
-	l.addLoadBalancer("traefik", "TCP", 80, 8000)
+		"readinessProbe": {"httpGet": {"path": "/ping", "port": 8080}, "periodSeconds": 2, "timeoutSeconds": 5}}]`
 }
 
 func (l *lanLab) addSite(on *node) {

@@ -3,12 +3,16 @@
 package e2e
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/test/hosts"
 )
@@ -82,7 +86,83 @@ func (l *lanLab) killReplacement(t *testing.T, master *node) {
 	l.pods--
 }
 
-// TestSpread follows the spread through a rolling reboot, a new candidate and its undoing.
+// standbysWithSite returns the two standbys by name, and moves the site and the DNS server to the second. By its name
+// the first would follow the master.
+func (l *lanLab) standbysWithSite(t *testing.T, master *node) (first, second *node) {
+	standbys := l.others(master)
+	first, second = standbys[0], standbys[1]
+	for _, name := range []string{"site", "dns"} {
+		l.kubeDo(t, http.MethodPatch, systemDeployments+name,
+			fmt.Sprintf(`{"spec": {"template": {"spec": {"affinity": null, "nodeSelector": {"kubernetes.io/hostname": %q}}}}}`, second.Name))
+		l.waitPlaced(name, second.Name)
+	}
+	l.waitPlaced("traefik", "n1", "n2", "n3")
+	l.waitAnswers()
+	return first, second
+}
+
+// loseMasterTo cuts the master's power, and checks that only successor gets the address and the term. It then boots the
+// master again.
+func (l *lanLab) loseMasterTo(t *testing.T, master, successor, other *node) {
+	l.lan.Take()
+	cut := l.powerOff(master)
+	ok(t, hosts.Until(within(t, time.Minute), successor.Name+" to take the virtual IP", func(context.Context) error {
+		if other.ownsVirtualIP() {
+			t.Errorf("%s has the virtual IP, and no pod of Traefik", other.Name)
+		} else if !successor.ownsVirtualIP() {
+			return errors.New("no host has it")
+		}
+		return nil
+	}))
+	l.waitSuccessor(master)
+	if s, err := successor.status(stepContext(t)); err != nil || s.Master == nil || s.Master.Node != successor.Name {
+		t.Errorf("the master is %+v, want %s (%v)", s.Master, successor.Name, err)
+	}
+	ok(t, l.lan.WaitQuiet(within(t, 2*time.Minute), hosts.VIP, quietPeriod))
+	// Requests that go to the dead master's pod fail in turns with others, so no single outage is long.
+	var failing time.Duration
+	for _, outage := range l.takeOutages() {
+		if outage.Address == hosts.VIP {
+			failing = max(failing, outage.From.Add(outage.Length).Sub(cut))
+		}
+	}
+	t.Logf("requests to the virtual IP failed until %.1f s after the power cut", failing.Seconds())
+	if limit := hosts.Stretch(3 * steadyLimit); failing > limit {
+		t.Errorf("that is longer than %v", limit)
+	}
+	ok(t, master.PowerOn(stepContext(t)))
+}
+
+func (l *lanLab) loseMasterBesideDrained(t *testing.T, master *node) {
+	drained, sound := l.standbysWithSite(t, master)
+	cordon := func(on bool) {
+		l.kubeDo(t, http.MethodPatch, "/api/v1/nodes/"+drained.Name, fmt.Sprintf(`{"spec": {"unschedulable": %v}}`, on))
+	}
+	cordon(true) // the spread takes its pod away
+	l.waitPlaced("traefik", slices.Sorted(slices.Values([]string{master.Name, sound.Name}))...)
+	l.sleep(t, 3*steadyLimit) // the master's longest pause between two probes, and gossip
+	l.loseMasterTo(t, master, sound, drained)
+	cordon(false)
+	l.waitPlaced("traefik", "n1", "n2", "n3")
+}
+
+func (l *lanLab) loseMasterBesideBooted(t *testing.T, master *node) {
+	booted, sound := l.standbysWithSite(t, master)
+	l.powerOff(booted)
+	ok(t, booted.PowerOn(stepContext(t)))
+	booted.waitUntil(t, "to confirm writes again", func(s api.Status) bool {
+		ready := len(s.Standbys) == 2 && s.Standbys[0].Ready && s.Standbys[1].Ready
+		return ready && s.Failover.Possible && s.Writes != nil && len(s.Writes.By) == 2
+	})
+	if booted.must(t, "pgrep -x traefik || true") != "" {
+		t.Log("its Traefik has started before it could take over, so there is nothing to test")
+		return
+	}
+	l.loseMasterTo(t, master, sound, booted)
+	l.waitPlaced("traefik", "n1", "n2", "n3")
+}
+
+// TestSpread follows the spread through a rolling reboot, a new candidate, two failovers and its undoing.
 // With a real k3s it includes CoreDNS, whose manifest each new master applies again.
 func TestSpread(t *testing.T) {
 	t.Parallel()
@@ -113,11 +193,18 @@ func TestSpread(t *testing.T) {
 			t.Errorf("the Deployments %v have changed from the generations %v to %v", names, before, after)
 		}
 	})
-	l.part("a new standby, and the undoing", func(t *testing.T, _ *node) {
+	l.part("a new standby", func(t *testing.T, _ *node) {
+		// relevo asks a pod for its routes at the ports that k3s's chart names.
+		ports := `"ports": [{"name": "web", "containerPort": 8000}, {"name": "websecure", "containerPort": 8443}],`
+		l.kubeDo(t, http.MethodPatch, systemDeployments+"traefik", `{"spec": {"template": {"spec": {`+traefikContainers(ports)+`}}}}`)
 		n1.runsJob(t, "deploy k3s --yes --no-switchover --standby n3", func() {})
 		for _, name := range names {
 			l.waitPlaced(name, "n1", "n2", "n3")
 		}
+	})
+	l.part("the master dies beside a drained standby", l.loseMasterBesideDrained)
+	l.part("the master dies beside a standby that has just booted", l.loseMasterBesideBooted)
+	l.part("the undoing", func(t *testing.T, _ *node) {
 		n1.types(t, "deploy k3s --yes --spread=false", 0, "Traefik goes back to one pod")
 		l.pods--
 		l.waitPodsReady()
