@@ -168,7 +168,7 @@ func TestWebElsewhere(t *testing.T) {
 		w.Host("v3").Crash()
 		time.Sleep(time.Minute)
 		b.want("status", "", 503, "cannot check")
-		w.Host("n2").Boot() // the first after a power cut does not know the accesses yet
+		w.Host("n2").Boot() // the first after a power cut does not trust its log at once
 		other.send("status", "")
 		other.want("status", "", 503, "does not know it yet")
 	})

@@ -12,6 +12,9 @@ const PageUser = "relevo-web"
 // LoginLasts is how long the code of a [Login] works.
 const LoginLasts = 10 * time.Minute
 
+// ProvisionalLasts limits a login that was made without a quorum.
+const ProvisionalLasts = time.Hour
+
 // Page holds what `relevo web` has to know of the cluster. None of it is a secret.
 type Page struct {
 	Cluster   string   `json:"cluster"`
@@ -39,6 +42,8 @@ type Login struct {
 	Code string `json:"code"`
 	// PublicKey is that of the new access (ed25519). The page adds it.
 	PublicKey []byte `json:"public_key,omitempty"`
+	// Provisional means that there is no quorum: only this agent will know the access, for at most [ProvisionalLasts].
+	Provisional bool `json:"provisional,omitempty"`
 }
 
 // Pages serves the web page on this host.

@@ -26,19 +26,23 @@ const (
 // the arbiter.
 func (h *Handler) AccessList(ctx context.Context) (api.AccessList, error) {
 	if h.cluster.ReceivesRaftLog() {
-		return h.handleListCredentials(ctx, "", cluster.Empty{})
+		return listOf(h.knownCredentials()), nil
 	}
 	return cluster.CallArbiter(ctx, h.cluster.Arbiter, PathListCredentials, cluster.Empty{}, h.handleListCredentials)
 }
 
-// handleListCredentials returns the credentials in this host's replicated state, sorted by name.
+// handleListCredentials returns the credentials in this host's replicated state.
 func (h *Handler) handleListCredentials(context.Context, string, cluster.Empty) (api.AccessList, error) {
-	var list api.AccessList
-	for _, credential := range h.cluster.Quorum.State().Access {
+	return listOf(h.cluster.Quorum.State().Access), nil
+}
+
+// listOf sorts credentials by name.
+func listOf(credentials []quorum.Access) (list api.AccessList) {
+	for _, credential := range credentials {
 		list.Access = append(list.Access, toAPICredential(credential))
 	}
 	slices.SortStableFunc(list.Access, func(a, b api.Access) int { return cmp.Compare(a.Name, b.Name) })
-	return list, nil
+	return list
 }
 
 func toAPICredential(stored quorum.Access) api.Access {
@@ -96,10 +100,23 @@ func (h *Handler) handleIssueCredential(ctx context.Context, from string, issue 
 	if !h.cluster.Quorum.IsLeader() {
 		return created, cluster.ErrNoArbiter
 	}
-	until := h.cluster.Now().Add(time.Duration(request.Seconds) * time.Second).UTC().Truncate(time.Second)
+	credential, signed, err := h.signCredential(issue)
+	if err != nil {
+		return created, err
+	}
+	if err := h.cluster.Quorum.Apply(ctx, quorum.GiveAccess(credential)); err != nil {
+		return created, err
+	}
+	return signed, nil
+}
+
+// signCredential signs the certificate of a new credential, which permits nothing until the credential is stored.
+func (h *Handler) signCredential(issue IssueRequest) (quorum.Access, api.AccessCreated, error) {
+	request, now := issue.Request, h.cluster.Now()
+	until := now.Add(time.Duration(request.Seconds) * time.Second).UTC().Truncate(time.Second)
 	cert, ca, err := peer.IssueAccess(h.cluster.Config.Peer.PKIDir, request.Name, request.PublicKey, until)
 	if err != nil {
-		return created, fmt.Errorf("the arbiter, %s, cannot sign it: %w", h.node, err)
+		return quorum.Access{}, api.AccessCreated{}, fmt.Errorf("%s cannot sign it: %w", h.node, err)
 	}
 	credential := quorum.Access{
 		Name:    request.Name,
@@ -111,16 +128,9 @@ func (h *Handler) handleIssueCredential(ctx context.Context, from string, issue 
 		By:      issue.By,
 		CA:      quorum.CASum(ca.Raw),
 	}
-	if err := h.cluster.Quorum.Apply(ctx, quorum.GiveAccess(credential)); err != nil {
-		return created, err
-	}
-	credential.At = h.cluster.Now()
-	return api.AccessCreated{
-		Access:      toAPICredential(credential),
-		Cluster:     h.cluster.Identity.Cluster(),
-		CA:          ca.Raw,
-		Certificate: cert.Raw,
-	}, nil
+	created := api.AccessCreated{Access: toAPICredential(credential), Cluster: h.cluster.Identity.Cluster(), CA: ca.Raw, Certificate: cert.Raw}
+	created.Access.Created = now.UTC()
+	return credential, created, nil
 }
 
 // ValidateCredentialRequest validates the role, lifetime, key, hosts and actions of a request for a credential.
@@ -160,8 +170,13 @@ type revokeRequest struct {
 // AccessRevoke has the arbiter revoke the credential with the given name. A revoked credential leaves no trace, so
 // the answer to a repeat is also that to a mistyped name.
 func (h *Handler) AccessRevoke(ctx context.Context, name string) (api.Done, error) {
+	wasProvisional := h.provisional.revoke(name)
 	list, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathListCredentials, cluster.Empty{}, h.handleListCredentials)
-	if err == nil && !slices.ContainsFunc(list.Access, func(a api.Access) bool { return a.Name == name }) {
+	isAgreed := slices.ContainsFunc(list.Access, func(a api.Access) bool { return a.Name == name })
+	if wasProvisional && !isAgreed {
+		return api.Done{Text: name + " is refused from now on", Term: h.cluster.Term.Load()}, nil
+	}
+	if err == nil && !isAgreed {
 		text := fmt.Sprintf("there is no access called %.70q: `relevo access list` shows those that are still valid", name)
 		return api.Done{Text: text, Term: h.cluster.Term.Load(), Unchanged: true}, nil
 	}

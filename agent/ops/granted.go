@@ -60,7 +60,7 @@ func (h *Handler) Granted(name, serial string) (api.Access, error) {
 
 // HandleGranted looks a credential up. If this host does not know it, it was revoked, or created a
 // moment ago. A new credential must work at every member at once, so the arbiter is asked then.
-func (h *Handler) HandleGranted(ctx context.Context, _ string, request GrantRequest) (GrantReply, error) {
+func (h *Handler) HandleGranted(ctx context.Context, from string, request GrantRequest) (GrantReply, error) {
 	if !h.cluster.ReceivesRaftLog() { // its list may be old, and only gossip calls it a voter
 		return GrantReply{}, fmt.Errorf("%s is no voter or candidate", h.node)
 	}
@@ -71,7 +71,11 @@ func (h *Handler) HandleGranted(ctx context.Context, _ string, request GrantRequ
 	if !request.Arbiter && h.Lookups.isRevoked(request.Serial) {
 		return revoked, nil
 	}
-	for _, credential := range h.cluster.Quorum.State().Access {
+	credentials := h.knownCredentials()
+	if from != "" { // A provisional credential is for this host alone.
+		credentials = h.agreedCredentials()
+	}
+	for _, credential := range credentials {
 		if credential.Name != request.Name || credential.Serial != request.Serial {
 			continue
 		}

@@ -40,10 +40,12 @@ type Handler struct {
 	actions    map[api.Verb]api.Action
 	afterPause []func(context.Context) error
 
-	Lookups    lookups
-	logins     logins
-	recoveries chan quorum.Recovery // buffered by one
-	failovers  chan manualFailover  // buffered by one, see Run
+	Lookups     lookups
+	logins      logins
+	logged      loggedCredentials
+	provisional provisionalCredentials
+	recoveries  chan quorum.Recovery // buffered by one
+	failovers   chan manualFailover  // buffered by one, see Run
 }
 
 // Config holds what a [Handler] needs.

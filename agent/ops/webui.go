@@ -71,8 +71,9 @@ type logins struct {
 
 // login is a credential that is to be created when a browser presents its one-time code.
 type login struct {
-	request IssueRequest
-	created time.Time
+	request     IssueRequest
+	created     time.Time
+	provisional bool // see [provisionalCredentials]
 }
 
 func (l login) expired() bool { return time.Since(l.created) >= api.LoginLasts }
@@ -112,8 +113,13 @@ func (h *Handler) Login(ctx context.Context, request api.AccessRequest) (api.Log
 	if err := peer.ValidAccess(request.Name); err != nil {
 		return api.Login{}, err
 	}
+	provisional := false
 	if err := h.cluster.Arbiter.Await(ctx); err != nil {
-		return api.Login{}, fmt.Errorf("the voters have to agree on a new login: %w", err)
+		if !h.cluster.ReceivesRaftLog() || !peer.HasAuthority(h.cluster.Config.Peer.PKIDir) {
+			return api.Login{}, fmt.Errorf("%s cannot make a login by itself, so type this on a voter or a candidate: %w", h.node, err)
+		}
+		provisional = true
+		request.Seconds = min(request.Seconds, int64(api.ProvisionalLasts/time.Second))
 	}
 	existing, err := h.AccessList(ctx)
 	if err != nil {
@@ -127,8 +133,8 @@ func (h *Handler) Login(ctx context.Context, request api.AccessRequest) (api.Log
 			"choose another name, or end it with `sudo relevo access revoke %[1]s`", request.Name)
 	}
 	code := rand.Text()
-	pending := login{request: IssueRequest{Request: request, By: h.sender(ctx)}, created: time.Now()}
-	return api.Login{Code: code}, h.logins.put(code, pending)
+	pending := login{request: IssueRequest{Request: request, By: h.sender(ctx)}, created: time.Now(), provisional: provisional}
+	return api.Login{Code: code, Provisional: provisional}, h.logins.put(code, pending)
 }
 
 // sessionTimeout ends the wait for an arbiter that has just lost its power.
@@ -143,6 +149,9 @@ func (h *Handler) Session(ctx context.Context, presented api.Login) (api.AccessC
 		return api.AccessCreated{}, api.ErrLoginOver
 	}
 	pending.request.Request.PublicKey = presented.PublicKey
+	if pending.provisional {
+		return h.createProvisional(pending.request)
+	}
 	ctx, cancel := context.WithTimeout(ctx, sessionTimeout)
 	defer cancel()
 	created, err := h.createCredential(ctx, pending.request)

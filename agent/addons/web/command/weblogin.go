@@ -85,6 +85,10 @@ func newWebLoginCommand(a *cli.App) *cobra.Command {
 		if err != nil {
 			return cli.Result{}, err
 		}
+		if login.Provisional {
+			ttl = min(ttl, cli.Days(api.ProvisionalLasts))
+			fmt.Fprintln(a.Stdout, "There is no quorum, so this login works only at this host, and ends when its agent restarts. Make a lasting one later.")
+		}
 		fmt.Fprintf(a.Stdout, "%s\n  %s\n\nThe link works once, for ten minutes. It logs a browser in as %s (%s) for %s.\n", drawQR(code, a.OnTerminal()), link, r.Name, r.Role, cli.Duration(time.Duration(ttl)))
 		const half = 3 * 16
 		fmt.Fprintf(a.Stdout, "A browser warns until it has the CA, which the web UI offers. Compare the SHA-256:\n\n  web UI    %s\n            %s\n  its CA    %s\n            %s\n",
