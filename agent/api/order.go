@@ -113,7 +113,7 @@ type Done struct {
 	Term uint64 `json:"term"`           // the newest term before the order
 	// Unchanged means that all was as the order asks already.
 	Unchanged bool `json:"unchanged,omitempty"`
-	// Plan is set for VerbSwitchover and VerbRecover.
+	// Plan is set for VerbSwitchover, VerbRecover and the dry run of a forced VerbFailover.
 	Plan *Plan `json:"plan,omitempty"`
 	// Verified is set for VerbVerify, by node.
 	Verified []Verification `json:"verified,omitempty"`

@@ -44,7 +44,7 @@ var Rules = []Rule{
 	{Action: string(VerbRehearse), Role: Operator, What: "test a promotion in a sandbox on a standby"},
 	{Action: string(VerbResume) + " --force", Role: Admin, What: "end a pause without the master's confirmation"},
 	{Action: string(VerbStepDown) + " --force", Role: Admin, What: "stop the master even if no standby is ready"},
-	{Action: string(VerbFailover) + " --force", Role: Admin, What: "promote a replica with missing writes"},
+	{Action: string(VerbFailover) + " --force", Role: Admin, DryRun: true, What: "promote a replica with missing writes"},
 	{Action: string(VerbLeave), Role: Admin, DryRun: true, What: "remove the host that receives the request"},
 	{Action: string(VerbRemove), Role: Admin, What: "remove a lost host"},
 	{Action: string(VerbRecover), Role: Admin, DryRun: true, What: "after quorum loss, make the receiving host the only voter"},

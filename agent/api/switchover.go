@@ -7,17 +7,21 @@ import "fmt"
 // everything, the old master goes on. Order.To names the standby; DryRun only checks.
 const VerbSwitchover Verb = "switchover"
 
-// Plan lists what a switchover or a recovery would do, and whether it is possible.
+// Plan lists what a switchover, a recovery or a forced failover would do, and whether it is possible.
 type Plan struct {
 	From     string    `json:"from"` // the master
 	To       string    `json:"to"`   // "" = no standby can take over
 	Term     uint64    `json:"term"`
 	Possible bool      `json:"possible"`
 	Checks   []Finding `json:"checks"`
-	// Checked is the revision up to which the copy was compared with the datastore.
+	// Checked is the revision up to which the copy was compared with the datastore; in a forced failover, its last.
 	Checked int64 `json:"checked_revision,omitempty"`
 	// Lost names the voters that VerbRecover removes.
 	Lost []string `json:"lost,omitempty"`
+	// Wait is how long they still have to be missing for that.
+	Wait float64 `json:"wait_seconds,omitempty"`
+	// Digest stands for the plan of a recovery or a forced failover. An order with it is refused if the plan has changed since.
+	Digest string `json:"digest,omitempty"`
 }
 
 // Add appends results.

@@ -64,6 +64,8 @@ type Status struct {
 	Workloads *WorkloadSummary `json:"workloads,omitempty"`
 	// Fates lists, by name, the hosts that have an incident and are known to have failed.
 	Fates []Fate `json:"fates,omitempty"`
+	// Rescue is null unless a problem advises `relevo recover` or `relevo failover --force`.
+	Rescue *Rescue `json:"rescue,omitempty"`
 	// Problems need a person's attention, the worst first. Empty = all is well.
 	Problems []Problem `json:"problems"`
 }

@@ -92,5 +92,7 @@ func New(c Config) *Handler {
 	for _, action := range slices.Concat(c.Actions, builtIn) {
 		h.actions[action.Verb] = action
 	}
+	h.actions[api.VerbRecover] = sealed(h.actions[api.VerbRecover], h.planRecoveryWithWait)
+	h.actions[api.VerbFailover] = sealed(h.actions[api.VerbFailover], h.planFailover)
 	return h
 }

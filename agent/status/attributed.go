@@ -20,5 +20,5 @@ func (r *Reporter) Attributed(ctx context.Context) (s api.Status, jobRuns bool) 
 			in.ownProblems[i] = attributed(r.node, p)
 		}
 	}
-	return merge(in), in.jobRuns()
+	return r.withRescue(ctx, in), in.jobRuns()
 }

@@ -43,7 +43,7 @@ type observations struct {
 func (r *Reporter) Status(ctx context.Context) (api.Status, error) {
 	in := r.observe(ctx, skipMute)
 	r.askMaster(ctx, &in, false)
-	return merge(in), nil
+	return r.withRescue(ctx, in), nil
 }
 
 // observe asks all members.

@@ -66,6 +66,18 @@ func staysWithoutMaster(w *testcluster.World) {
 	}
 }
 
+// plannedRescue returns the forced failover to node as the web UI orders it, if the status on h offers that.
+func plannedRescue(h *testcluster.Host, node string) api.Order {
+	h.World.T.Helper()
+	rescue := h.MustStatus().Rescue
+	plan := h.MustOrder(api.Order{Verb: api.VerbFailover, To: node, Force: true, DryRun: true}).Plan
+	if rescue == nil || *rescue != (api.Rescue{Verb: api.VerbFailover, Node: node}) || !plan.Possible {
+		h.World.T.Fatalf("the status offers %+v, with the plan %+v", rescue, plan)
+	}
+	time.Sleep(10 * time.Second) // Its reader takes some time.
+	return api.Order{Verb: api.VerbFailover, To: node, Force: true, Digest: plan.Digest}
+}
+
 // followsAdvice types the forced failover to node that a problem of the status on h names.
 func followsAdvice(h *testcluster.Host, code api.Code, node string) {
 	w := h.World
@@ -73,8 +85,7 @@ func followsAdvice(h *testcluster.Host, code api.Code, node string) {
 	if p := awaitProblem(h, code); !strings.Contains(p.Do, "sudo relevo failover "+node+" --force") {
 		w.T.Fatalf("the status has %+v", p)
 	}
-	_, err := h.Order(api.Order{Verb: api.VerbFailover, To: node, Force: true})
-	w.Check(err)
+	h.MustOrder(plannedRescue(h, node))
 	w.Until(2*time.Minute, node+" serves", func() bool { return w.Master() == node })
 }
 

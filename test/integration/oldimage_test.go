@@ -98,6 +98,9 @@ var rewinds = []struct {
 			if p := awaitProblem(h, api.CodeNoQuorumRenewal); !strings.Contains(p.Do, "`sudo relevo recover` on n2") || w.Master() != "" {
 				w.T.Errorf("master %q, and %s reports %+v", w.Master(), h.Name, p)
 			}
+			if rescue := h.MustStatus().Rescue; rescue == nil || rescue.Node != "n2" {
+				w.T.Errorf("%s offers %+v", h.Name, rescue)
+			}
 		}
 		w.Host("n1").Crash()
 		recoverWithout(n2, strings.Join(recoverable(n2).Lost, ","))
@@ -185,6 +188,9 @@ func TestOutdatedWayOut(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 				if p := awaitProblem(v3, api.CodeDataOutdated); !strings.Contains(p.Do, command) || w.Master() != "" || v3.Term() != 1 {
 					t.Fatalf("master %q in term %d, with %+v", w.Master(), v3.Term(), p)
+				}
+				if order.To == "n2" {
+					order = plannedRescue(v3, "n2")
 				}
 				v3.MustOrder(order)
 				if rollBack := order.To == "n1"; w.NextServes(last) == rollBack {
