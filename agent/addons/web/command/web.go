@@ -33,7 +33,7 @@ func NewWebCommand(a *cli.App) *cobra.Command {
 			"`sudo relevo web login` prints a login link. See docs/web.md.",
 		Args: cli.UnknownCommand,
 	}
-	listen := cmd.Flags().String("listen", ":7443", "`address` and port for HTTPS")
+	listen := cmd.Flags().String("listen", fmt.Sprint(":", api.WebPort), "`address` and port for HTTPS")
 	plain := cmd.Flags().String("plain", "", "loopback `address` and port for plain HTTP, for a reverse proxy on this host")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if at, err := netip.ParseAddrPort(*plain); *plain != "" && (err != nil || !at.Addr().IsLoopback()) {

@@ -89,7 +89,7 @@ export function whileSame(title, read) {
   live = () => JSON.stringify(read()) !== shown && present(title, h('p', {role: 'alert'}, t('plan.changed')));
 }
 
-const essence = ({plan, app, job, protection}) => JSON.stringify(plan ? [plan.possible, plan.from] : [(app ?? job ?? protection).digest, !(app ?? job)?.obstacles]);
+const essence = ({plan, app, job, protection}) => JSON.stringify(plan ? [plan.possible, plan.from, plan.digest] : [(app ?? job ?? protection).digest, !(app ?? job)?.obstacles]);
 
 // planned passes the plan of an order to then, which presents it, and a function that gives the order as planned.
 export function planned(title, request, then) {
@@ -105,7 +105,7 @@ export function planned(title, request, then) {
 const reason = required => h('label', t('reason'), h('input', {name: 'why', maxlength: 200, autocomplete: 'off', required}));
 
 const tones = {ok: 'ok', wrong: 'critical'};
-const findings = checks => h('ul.lines', checks.map(c => h('li', badge(tones[c.result] ?? 'warning', word('result', c.result)), ' ',
+export const findings = checks => h('ul.lines', checks.map(c => h('li', badge(tones[c.result] ?? 'warning', word('result', c.result)), ' ',
   said(`${c.check}: ${c.what}`), c.do && h('p.quiet', said(c.do)))));
 
 // switched tells how far a switchover is. The old master, or a third host, may get the next term instead.

@@ -6,6 +6,7 @@ import {known, stale} from './cluster.js';
 import {badge, copyable, details, recordTitle} from './parts.js';
 import {action} from './actions.js';
 import {byCause, problemCard} from './problems.js';
+import {rescueCard} from './rescue.js';
 import {progress} from './deploy.js';
 import {story, unplanned} from './story.js';
 import {allServices, tiles} from './services.js';
@@ -123,6 +124,7 @@ export function view() {
   return [
     h(`section.verdict.${stale() ? 'off' : tone}`, h('span', {'aria-hidden': true}, stale() ? '?' : tone === 'ok' ? '✓' : '!'),
       h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', told), h(told ? 'p.quiet' : 'p', stale() && `${t('verdict.last')} `, sentence))),
+    h('div', !stale() && rescueCard()),
     h('div', job?.state !== 'done' && jobCard(job)),
     h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(p => p.passes) ? 'problems.passing' : 'problems')), h('ul.stack', byCause(status.problems).map(problemCard))]),
     h('section', firstWorkloads()),
