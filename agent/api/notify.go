@@ -71,6 +71,8 @@ type Notification struct {
 	Failovers []FailoverReport `json:"failovers,omitempty"`
 	// Quiet means that only webhooks and hooks get it: it rounds off an incident that has had its messages.
 	Quiet bool `json:"quiet,omitempty"`
+	// Reminder means that it only repeats critical problems that last.
+	Reminder bool `json:"reminder,omitempty"`
 }
 
 // FailoverReport is a failover in a notification.

@@ -108,6 +108,7 @@ func (m *Manager) observe(ctx context.Context) (n *api.Notification, interval ti
 // serve delivers to one target, in order, until the target is removed.
 func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
 	failures := 0
+	var heldSince time.Time // of the first message in the queue; zero = it is not held
 	for ctx.Err() == nil {
 		s := m.snapshot()
 		r, ok := s.recipient(id)
@@ -118,10 +119,14 @@ func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
 		var err error
 		switch pending := s.ledger.Pending(id); {
 		case r.Kind == target.Heartbeat:
-			err = m.deliver(ctx, r, api.Notification{}, failures)
+			err = m.deliver(ctx, r, api.Notification{}, failures, false)
+		case len(pending) > 0 && m.doubts(pending[0]):
+			err = errHeld
 		case len(pending) > 0:
 			pause = 0
-			err = m.deliver(ctx, r, pending[0], failures)
+			// A host that answers, and stays lost for gossip, is behind a firewall. Then the alarm is true after all.
+			mayHaveReturned := heldSince.IsZero() || time.Since(heldSince) < alert.RejoinTime
+			err = m.deliver(ctx, r, pending[0], failures, mayHaveReturned)
 			if err == nil {
 				m.update(func(s *state) {
 					s.ledger = s.ledger.Delivered(m.node, id, pending[0].ID)
@@ -130,10 +135,14 @@ func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
 				m.updateSuccessor(ctx)
 			}
 		}
+		if !errors.Is(err, errHeld) {
+			heldSince = time.Time{}
+		}
 		switch {
 		case ctx.Err() != nil:
 			return
-		case errors.Is(err, errOutranked):
+		case errors.Is(err, errHeld):
+			heldSince = cmp.Or(heldSince, time.Now())
 			pause = checkInterval
 		case err == nil:
 			failures = 0
@@ -147,17 +156,32 @@ func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
 	}
 }
 
-var errOutranked = errors.New("the majority has a sender of its own")
+var errHeld = errors.New("the message may no longer be true")
 
-// outranked reports whether the majority has a sender of its own, or a ledger that drops n. A host that was cut off
-// reaches its targets again before gossip finds the others, and would tell the owner that those are lost.
-func (m *Manager) outranked(ctx context.Context, r recipient, n api.Notification) bool {
-	for _, resp := range m.syncAll(ctx, m.peers(func(p member) bool { return p.Eligible || p.Unheard })) {
-		if resp.Connected {
+func (m *Manager) doubts(n api.Notification) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.watcher.Doubts(n)
+}
+
+// outdated reports whether n must not leave now: the majority has a sender of its own, the ledger no longer has n as it
+// is, or the hosts that it calls lost answer. A host that was cut off reaches its targets again before gossip finds the
+// others, and before it learns that they have removed it.
+func (m *Manager) outdated(ctx context.Context, r recipient, n api.Notification, mayHaveReturned bool) bool {
+	others := m.peers(func(p member) bool { return p.Eligible || p.Unheard })
+	answers := m.syncAll(ctx, others)
+	s := m.snapshot()
+	for _, resp := range answers {
+		if resp.Connected && !s.connected {
 			return true
 		}
 	}
-	return !slices.ContainsFunc(m.snapshot().ledger.Pending(r.id), func(p api.Notification) bool { return p.ID == n.ID })
+	answering := slices.Collect(maps.Keys(answers))
+	if _, refused := m.cluster.Port.Refusing(); refused { // It is not always known by whom.
+		answering = others
+	}
+	return mayHaveReturned && alert.Contradicts(n, answering) ||
+		!slices.ContainsFunc(s.ledger.Pending(r.id), func(p api.Notification) bool { return p.ID == n.ID && p.Message == n.Message })
 }
 
 // updateSuccessor has the next sender fetch the ledger now. Gossip takes seconds, in which a power cut would
@@ -171,14 +195,15 @@ func (m *Manager) updateSuccessor(ctx context.Context) {
 
 // deliver tries from this host and then from one other, a different one each time: the fault may be this host's own
 // route, resolver or CA certificates.
-func (m *Manager) deliver(ctx context.Context, r recipient, n api.Notification, attempt int) error {
+func (m *Manager) deliver(ctx context.Context, r recipient, n api.Notification, attempt int, mayHaveReturned bool) error {
 	var err error
-	if r.Kind == target.Heartbeat || m.snapshot().connected {
+	hasWaited := m.cluster.Now().Sub(n.At) >= checkInterval
+	if r.Kind == target.Heartbeat || !hasWaited && m.snapshot().connected {
 		err = m.client.Send(ctx, r.Target, n)
 	} else {
-		err = m.sendUnlessOutranked(ctx, r, n)
+		err = m.sendUnlessOutdated(ctx, r, n, mayHaveReturned)
 	}
-	if err == nil || errors.Is(err, errOutranked) || ctx.Err() != nil {
+	if err == nil || errors.Is(err, errHeld) || ctx.Err() != nil {
 		return err
 	}
 	if others := m.peers(takesPart); len(others) > 0 {
@@ -191,23 +216,23 @@ func (m *Manager) deliver(ctx context.Context, r recipient, n api.Notification, 
 	return err
 }
 
-// sendUnlessOutranked asks the others once the target has accepted the connection. An earlier question could fail
+// sendUnlessOutdated asks the others once the target has accepted the connection. An earlier question could fail
 // just before the cable returns.
-func (m *Manager) sendUnlessOutranked(ctx context.Context, r recipient, n api.Notification) error {
-	var outranked atomic.Bool
+func (m *Manager) sendUnlessOutdated(ctx context.Context, r recipient, n api.Notification, mayHaveReturned bool) error {
+	var held atomic.Bool
 	client := m.client
 	client.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := m.client.Dial(ctx, network, addr)
-		if err == nil && m.outranked(ctx, r, n) {
-			outranked.Store(true)
+		if err == nil && m.outdated(ctx, r, n, mayHaveReturned) {
+			held.Store(true)
 			conn.Close()
-			return nil, errOutranked
+			return nil, errHeld
 		}
 		return conn, err
 	}
 	err := client.Send(ctx, r.Target, n)
-	if outranked.Load() || err != nil && m.outranked(ctx, r, n) { // another member must not relay it either
-		return errOutranked
+	if held.Load() || err != nil && m.outdated(ctx, r, n, mayHaveReturned) { // another member must not relay it either
+		return errHeld
 	}
 	return err
 }

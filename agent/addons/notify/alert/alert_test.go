@@ -223,7 +223,7 @@ func TestElect(t *testing.T) {
 func TestLimits(t *testing.T) {
 	s := newSender("a")
 	text := strings.Repeat("é\n\x1b", 500)
-	for round := range 12 {
+	for round := range maxQueued {
 		var problems []api.Problem
 		for i := range 300 {
 			problems = append(problems, api.Problem{Code: api.CodeHook, Values: api.Values{Name: fmt.Sprint(round, i, text)}, What: text, Why: text, Do: text})

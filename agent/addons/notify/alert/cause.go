@@ -72,7 +72,8 @@ func hostsOf(p api.Problem) []string {
 }
 
 func isOutage(p api.Problem) bool {
-	return isOneOf(p, api.CodeNoMaster, api.CodeMasterSilent, api.CodeMasterChanging, api.CodeAPIDown, api.CodeNoQuorum, api.CodeNoNetwork, api.CodeVIPOutside)
+	return isOneOf(p, api.CodeNoMaster, api.CodeMasterSilent, api.CodeMasterChanging, api.CodeAPIDown, api.CodeNoQuorum, api.CodeNoNetwork, api.CodeVIPOutside,
+		api.CodePartnerAwaited)
 }
 
 // isIsolation reports whether the sender lacks most voters. It cannot tell whether they are down or it is cut off.

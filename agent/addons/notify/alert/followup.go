@@ -46,6 +46,9 @@ func (l Ledger) countMessage(changes []change, failovers []api.Change) map[strin
 		hosts = append(hosts, c.Previous)
 	}
 	for _, c := range changes {
+		if c.repeats {
+			continue
+		}
 		hosts = append(hosts, incidentHost(c.key))
 		if c.isAlarm() { // A loss may stay open for weeks, and the next failure of its host is a new incident.
 			l = l.without(movedPrefix + incidentHost(c.key))

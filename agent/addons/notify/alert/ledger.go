@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 )
@@ -45,10 +46,13 @@ type Ledger struct {
 
 // Entry is a cause that was reported and has not ended.
 type Entry struct {
-	Key      string      `json:"key"`
-	Problem  api.Problem `json:"problem"`
-	Flapping bool        `json:"flapping,omitempty"`
-	Messages int         `json:"messages,omitempty"` // about its incident, if that concerns services
+	Key       string      `json:"key"`
+	Problem   api.Problem `json:"problem"`
+	Flapping  bool        `json:"flapping,omitempty"`
+	Messages  int         `json:"messages,omitempty"`  // about its incident, if that concerns services
+	Told      time.Time   `json:"told,omitzero"`       // last, by the cluster's clock
+	Linked    bool        `json:"linked,omitempty"`    // that message had the link to a rescue
+	Withdrawn bool        `json:"withdrawn,omitempty"` // from the queue, so that it is news if it returns before its end is sent
 	// Sender and Number identify the change that reported it.
 	Sender string `json:"sender"`
 	Number uint64 `json:"number"`
@@ -60,6 +64,8 @@ type Queued struct {
 	Targets []string `json:"targets"`
 	Number  uint64   `json:"number"`
 	Arrived bool     `json:"arrived,omitempty"` // at another target
+	// Changes are its failovers, for writing it again.
+	Changes []api.Change `json:"changes,omitempty"`
 }
 
 func (l Ledger) find(key string) (Entry, bool) {
@@ -84,14 +90,20 @@ func (l Ledger) record(o Observation, changes []change, failovers []api.Change, 
 	number := l.Version[sender]
 	messages := l.countMessage(changes, failovers)
 	quiet := len(failovers) == 0 && !slices.ContainsFunc(changes, func(c change) bool { return !l.isSurplus(c) })
+	linked := o.rescuePage() != ""
 	for _, c := range changes {
+		if c.repeats {
+			i := slices.IndexFunc(l.Open, func(e Entry) bool { return e.Key == c.key })
+			l.Open[i].Told, l.Open[i].Linked = o.At, linked
+			continue
+		}
 		l.Open = slices.DeleteFunc(l.Open, func(e Entry) bool { return e.Key == c.key })
 		if c.state == api.AlertEnded {
 			continue
 		}
 		p := clean(c.problems[0])
 		p.Why, p.Do = "", ""
-		l.Open = append(l.Open, Entry{Key: c.key, Problem: p, Flapping: c.state == api.AlertFlapping, Sender: sender, Number: number})
+		l.Open = append(l.Open, Entry{Key: c.key, Problem: p, Flapping: c.state == api.AlertFlapping, Told: o.At, Linked: linked, Sender: sender, Number: number})
 	}
 	for i, e := range l.Open {
 		if count := messages[incidentHost(e.Key)]; count > 0 {
@@ -106,7 +118,7 @@ func (l Ledger) record(o Observation, changes []change, failovers []api.Change, 
 		return len(changes) == 1 && len(failovers) == 0 && changes[0].key == targetKey(id)
 	})
 	if len(targets) > 0 {
-		l.Queue = append(slices.Clip(l.Queue), Queued{Notification: n, Targets: targets, Number: number})
+		l.Queue = append(slices.Clip(l.Queue), Queued{Notification: n, Targets: targets, Number: number, Changes: failovers})
 	}
 	return l.bounded(), &n
 }

@@ -79,7 +79,11 @@ func compose(o Observation, changes []change, failovers []api.Change, open int) 
 		title = sanitize.Text(title, 160)
 		n.State, n.Severity = changes[0].state, severities[changes[0].rank()]
 	}
-	lines := incidentLines(o, changes, failovers)
+	var lines []string
+	if page := o.rescuePage(); page != "" { // first, since some services cut a message short
+		lines = append(lines, "If the missing hosts cannot be brought back, "+sanitize.Line(o.Status.Rescue.Node, 64)+" can go on without them: "+page)
+	}
+	lines = append(lines, incidentLines(o, changes, failovers)...)
 	for _, c := range failovers {
 		r := reportOf(c, o.Status)
 		n.Failovers = append(n.Failovers, r)
@@ -101,6 +105,9 @@ func compose(o Observation, changes []change, failovers []api.Change, open int) 
 	}
 	if incident := incidentTitle(o.Status, changes); incident != "" {
 		title, more = incident, 0
+	}
+	if n.Reminder = len(failovers) == 0 && !slices.ContainsFunc(changes, func(c change) bool { return !c.repeats }); n.Reminder {
+		title = "Still: " + title
 	}
 	if n.Title += title; more > 0 {
 		n.Title += fmt.Sprintf(" (and %d more)", more)

@@ -12,11 +12,13 @@ const (
 	idleInterval = 15 * time.Second // between observations
 	busyInterval = 5 * time.Second  // while a message may be near
 	minGap       = 30 * time.Second // between messages
-	rejoinTime   = 2 * time.Minute  // for gossip to heal after a partition
 	// A cause flaps from its third episode on, until it has not changed for calmTime.
 	flapEpisodes = 3
 	calmTime     = 10 * time.Minute
 )
+
+// RejoinTime is how long gossip may take to heal after a partition.
+const RejoinTime = 2 * time.Minute
 
 // Watcher holds the timers of a sender. The zero value is ready to use.
 type Watcher struct {
@@ -51,6 +53,7 @@ type change struct {
 	state    api.AlertState
 	problems []api.Problem
 	due      bool // false = it only joins a message that is sent anyway
+	repeats  bool // the owner has been told before
 	episodes int  // of a cause that flapped
 	members  []Member
 	likewise []string // the other services that it stands for in a text
@@ -75,6 +78,7 @@ func (w *Watcher) Restart() { *w = Watcher{isolatedUntil: w.isolatedUntil} }
 func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *api.Notification) {
 	a := analyze(o, l)
 	w.advance(a)
+	l = w.withdrawStale(a, l)
 	w.busy = false
 	var changes, surplus []change
 	pending := false
@@ -98,6 +102,8 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 		}
 		w.busy = w.busy || !postponed && !entry.Flapping && t.present != open && (open || t.hold == hold)
 	}
+	reminders := w.reminders(a, changes)
+	changes, pending = append(changes, reminders...), pending || len(reminders) > 0
 	failovers, term := a.unreported()
 	if len(failovers) == 0 {
 		w.failoverSince = 0
@@ -135,7 +141,7 @@ func (w *Watcher) advance(a analysis) {
 	}
 	newMaster := a.Now-w.servesSince < StartupTime
 	if a.isolated() {
-		w.isolatedUntil = a.Now + rejoinTime
+		w.isolatedUntil = a.Now + RejoinTime
 	}
 	if w.tracks == nil {
 		w.tracks = map[string]*track{}
@@ -204,7 +210,7 @@ func (t *track) judge(e Entry, open bool, c *cause, now time.Duration) change {
 		return change{state: api.AlertBegan, problems: c.problems, due: true, episodes: t.episodes}
 	case t.episodes >= flapEpisodes:
 		return change{state: api.AlertFlapping, problems: c.problems, due: true}
-	case open && t.firm && hasGrown(e.Problem, c.problems[0]):
+	case open && (t.firm && hasGrown(e.Problem, c.problems[0]) || e.Withdrawn && t.progress >= 1):
 		return change{state: api.AlertBegan, problems: c.problems, due: true}
 	case !open && (t.firm || t.progress >= 1):
 		return change{state: api.AlertBegan, problems: c.problems, due: t.progress >= 1}
