@@ -40,10 +40,12 @@ type Handler struct {
 	actions    map[api.Verb]api.Action
 	afterPause []func(context.Context) error
 
-	Lookups    lookups
-	logins     logins
-	recoveries chan quorum.Recovery // buffered by one
-	failovers  chan manualFailover  // buffered by one, see Run
+	Lookups     lookups
+	logins      logins
+	logged      loggedCredentials
+	provisional provisionalCredentials
+	recoveries  chan quorum.Recovery // buffered by one
+	failovers   chan manualFailover  // buffered by one, see Run
 }
 
 // Config holds what a [Handler] needs.
@@ -90,5 +92,7 @@ func New(c Config) *Handler {
 	for _, action := range slices.Concat(c.Actions, builtIn) {
 		h.actions[action.Verb] = action
 	}
+	h.actions[api.VerbRecover] = sealed(h.actions[api.VerbRecover], h.planRecoveryWithWait)
+	h.actions[api.VerbFailover] = sealed(h.actions[api.VerbFailover], h.planFailover)
 	return h
 }
