@@ -58,8 +58,9 @@ func (c *Checker) runInspections(ctx context.Context) error {
 		now := c.cluster.Clock()
 		due := askedAt == 0 || now-askedAt >= remoteInspectInterval
 		changed := phase != lastPhase || term != lastTerm
-		apiHasFindings := phase == lease.Master && len(inspection.served) > 0 // show a repair quickly
-		useNetwork := due || changed || apiHasFindings || waiter != nil
+		apiHasFindings := phase == lease.Master && len(inspection.served) > 0
+		differs := phase == lease.Standby && len(inspection.compared) > 0
+		useNetwork := due || changed || apiHasFindings || differs || waiter != nil // a repair shows quickly
 		if useNetwork {
 			askedAt = now
 			lastPhase = phase
