@@ -138,8 +138,8 @@ func TestManualK3s(t *testing.T) {
 				ready++
 			}
 		}
-		if ready != 2 || s.Degraded() {
-			return fmt.Errorf("standbys %+v, problems %+v", s.Standbys, s.Problems)
+		if ready != 2 || s.Degraded() || s.Quorum.Leader == "pi1" { // status warns for a moment when the arbiter moves away
+			return fmt.Errorf("standbys %+v, problems %+v, arbiter %s", s.Standbys, s.Problems, s.Quorum.Leader)
 		}
 		return nil
 	}))
