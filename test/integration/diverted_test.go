@@ -135,7 +135,8 @@ func comesBack(w *testcluster.World, term uint64) {
 	if lost := n1.LostFrom(n1); len(lost) > 0 {
 		w.T.Errorf("n1 has lost its own writes %v", lost)
 	}
-	if len(n1.LostFrom(n2)) == 0 || !notedOfLastChange(n1, "may be lost") {
+	mayAcknowledge := n2.State().Served == term-1 // else the fault has kept n2 from learning that the voters know it to serve
+	if mayAcknowledge && len(n1.LostFrom(n2)) == 0 || !notedOfLastChange(n1, "may be lost") {
 		w.T.Errorf("the writes %v are lost, and the history says %q", n1.LostFrom(n2), n1.LastChange().Notes)
 	}
 	warns(n1, "n2 is on, but", "")
