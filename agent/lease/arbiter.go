@@ -67,6 +67,7 @@ type Arbiter struct {
 
 	fact    Fact
 	leading bool
+	partner string // see [Paired]
 	// termSince is when this host became the leader or saw the current term committed, whichever is later. If the
 	// holder has not been acknowledged since, the wait for the end of its lease (S3) counts from here.
 	termSince Time
@@ -220,6 +221,8 @@ func (a *Arbiter) Step(now Time, ev Event) []Action {
 		a.onSuspected(now, e)
 	case Gossiped:
 		a.noteGossip(e)
+	case Paired:
+		a.partner = e.Partner
 	case Failover:
 		if a.leading {
 			a.manualFailover = &e

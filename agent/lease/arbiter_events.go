@@ -129,6 +129,8 @@ type (
 	FenceConfirmed struct{ ID uint64 }
 	// FenceFailed reports that the fence device did not confirm it.
 	FenceFailed struct{ ID uint64 }
+	// Paired reports the standby that has a bond with this host, the only voter; "" = none has.
+	Paired struct{ Partner string }
 	// Failover reports that an operator asks for a new term now. Force skips the checks of readiness, lag, failovers
 	// per hour and number of voters. The arbiter always waits until the holder's lease has ended (S3).
 	Failover struct {
@@ -149,6 +151,7 @@ func (FenceConfirmed) event() {}
 func (FenceFailed) event()    {}
 func (Probed) event()         {}
 func (Gossiped) event()       {}
+func (Paired) event()         {}
 func (Failover) event()       {}
 
 // The actions of an Arbiter.

@@ -120,7 +120,7 @@ func (a *Arbiter) hasNewestRemainingData(now Time, r report) bool {
 // forced makes the host that the operator has asked for eligible whatever its verdict, and lets it count as having all
 // writes.
 func (a *Arbiter) chooseSuccessor(now Time, forced bool, j *Judgement) string {
-	wanted := a.release.to
+	wanted := cmp.Or(a.release.to, a.partner)
 	if a.manualFailover != nil && a.manualFailover.To != "" {
 		wanted = a.manualFailover.To
 	}

@@ -40,6 +40,18 @@ const (
 	offReplaceUnreachable = false // an unreachable H stays, since no standby can follow its writes
 	offClientWritesCheck  = false // an unreachable H is replaced by a host that lacks what clients have written
 
+	offPairCover       = false // a bound master renews its lease without its standby
+	offBondOnDisk      = false // it forgets its bond at a boot
+	offClaimAnswered   = false // it goes on alone although the tiebreaker has not answered
+	offClaimSpan       = false // one answer is enough for that
+	offClaimAfterWatch = false // it counts claims from before its standby has begun to watch
+	offClaimInTime     = false // it counts claims after the end of its lease
+	offPairWait        = false // the standby takes over before that end
+	offHearClaim       = false // it takes over although it has heard a claim
+	offBlindness       = false // it takes over although it has missed the tiebreaker
+	offWatchFromEcho   = false // a delayed call puts its watch off
+	offDeclinedBond    = false // a delayed call makes it enter a bond that it has declined
+
 	offVolumeWait            = false // M does not wait for the end of a volume's lease
 	offVolumeRevoke          = false // M counts a voter that would still grant that lease
 	offVolumeMemoryCheck     = false // M counts a voter that has forgotten what it has granted
@@ -47,5 +59,6 @@ const (
 	offVolumeEndlessMajority = false // H lifts its fence although no majority knows
 	offVolumeOrder           = false // a voter takes a late renewal for the newest
 	offVolumeRestart         = false // M does not wait after a voter's restart
+	offVolumeBond            = false // M counts a renewal from before the bond in which it has lost H
 	offVolumeOldDiskCheck    = false // H counts a voter that may have an old disk
 )

@@ -12,6 +12,8 @@ var offWaitForLeaseEnd, offStopAtDeadline, offTermCheck, offWaitForFirstAck, off
 
 var offVolumeWait, offVolumeRevoke, offVolumeMemoryCheck, offVolumePods, offVolumeEndlessMajority, offVolumeOrder, offVolumeRestart, offVolumeOldDiskCheck bool
 
+var offPairCover, offBondOnDisk, offClaimAnswered, offClaimSpan, offClaimAfterWatch, offClaimInTime, offPairWait, offHearClaim, offBlindness, offWatchFromEcho, offDeclinedBond, offVolumeBond bool
+
 // SwitchOff switches one protection off for the negative controls; "" switches all on. "term"
 // also switches off "machine", and "forfeit" also "acknowledged", which would make up for them.
 func SwitchOff(what string) {
@@ -50,4 +52,16 @@ func SwitchOff(what string) {
 	offSuspicion = what == "suspicion"
 	offReplaceUnreachable = what == "way back"
 	offClientWritesCheck = what == "client writes"
+	offPairCover = what == "pair cover"
+	offBondOnDisk = what == "pair disk"
+	offClaimAnswered = what == "claim answered"
+	offClaimSpan = what == "claim span"
+	offClaimAfterWatch = what == "claim early"
+	offClaimInTime = what == "claim late"
+	offPairWait = what == "pair wait"
+	offHearClaim = what == "claim heard"
+	offBlindness = what == "pair blind"
+	offWatchFromEcho = what == "pair echo"
+	offDeclinedBond = what == "pair declined"
+	offVolumeBond = what == "volume bond"
 }

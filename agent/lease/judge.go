@@ -13,6 +13,7 @@ type Judgement struct {
 	Over      bool      // the holder's lease has certainly ended (S3), or it has released the term
 	Possible  bool      // a host would follow if the holder were lost now
 	To        string    // that host
+	Partner   string    // the host that would follow with all lasting writes if the only voter had a bond with it (P2)
 	Lossless  bool      // that host has every acknowledged write
 	Lasting   bool      // that host has at least every lasting write
 	Automatic bool      // the change counts against MaxFailovers
@@ -121,15 +122,18 @@ func (a *Arbiter) judgeCluster(now Time, forced bool, j *Judgement) {
 		j.block(ReasonLastVoters, "", "too few voters have a disk on which to store the next term")
 	}
 	if !forced && !a.fact.Released {
-		if a.fact.Voters < 3 {
-			j.Possible = false
-			j.block(ReasonOther, "", CountVoters(a.fact.Voters)+": an automatic failover needs at least 3")
-		}
 		failovers, _ := a.recentFailovers(now)
 		limitReached := a.policy.MaxFailovers != Unlimited && failovers >= a.policy.MaxFailovers
 		if limitReached && a.leavingWhy == "" {
 			j.Possible = false
 			j.block(ReasonMaxFailovers, "", fmt.Sprintf("%d automatic failovers within an hour: a person must acknowledge them", failovers))
+		}
+		if a.fact.Voters == 1 && j.Possible && j.Lasting && !j.Over {
+			j.Partner = j.To
+		}
+		if a.fact.Voters < 3 && (a.partner == "" || a.partner != j.To) {
+			j.Possible = false
+			j.block(ReasonFewVoters, "", CountVoters(a.fact.Voters)+": an automatic failover needs at least 3, or a tiebreaker")
 		}
 	}
 }

@@ -108,7 +108,7 @@
 //
 // disk.go has the rules D1 to D4, for a disk that fails, reach.go R1 to R5, for a host that cannot be called,
 // lasting.go L1 to L5, for the writes that have to survive any power cut, newest.go L6 and L7, for a disk that goes back in
-// time, and volume.go V1 to V7, for the lease of a volume.
+// time, volume.go V1 to V8, for the lease of a volume, and pair.go P1 to P6, for two hosts with a tiebreaker.
 //
 // Package sim plays whole clusters with these machines against these rules; controls.go lists
 // the protections that a test build can switch off to show that it would notice.

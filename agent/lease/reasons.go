@@ -43,6 +43,7 @@ const (
 const (
 	ReasonNobodyReady  Reason = "nobody-ready"
 	ReasonMaxFailovers Reason = "max-failovers"
+	ReasonFewVoters    Reason = "few-voters"
 )
 
 // The reasons that only show when the views of several hosts are compared.

@@ -26,6 +26,8 @@ import (
 //	V7  A lease has an end only while V4 could be met without H: the other voters that grant are a majority. H gives
 //	    it one only then, and uses V3 when they have been too few for five leases. A voter that returns with an old
 //	    note is thus in the minority.
+//	V8  With a single voter a lease has an end only during a bond (P2), which each renewal names. The voter grants the
+//	    standby's leases, and needs the standby for its own. Whichever is left then proves V4 alone, by a renewal of that bond.
 //
 // The majority of V4 shares a voter with each majority that has granted H anything. That voter either knows that the
 // grant has run out, or does not count.
@@ -42,6 +44,7 @@ type VolumeRound struct {
 	SentAt   Time            `json:"sent_at"`
 	TTL      time.Duration   `json:"ttl"`
 	Voters   []string        `json:"voters"` // among which the sender counts its majority
+	Bond     Bond            `json:"bond,omitempty"`
 	Renewals []VolumeRenewal `json:"renewals"`
 }
 
@@ -164,6 +167,7 @@ type VolumeWitness struct {
 	Endless bool          `json:"endless,omitempty"`
 	Pods    []uint32      `json:"pods,omitempty"`
 	Voters  []string      `json:"voters,omitempty"`
+	Bond    Bond          `json:"bond,omitempty"`
 	// NotedTTL replaces TTL if the voter has restarted, and knows of the renewal only from its note on disk.
 	NotedTTL  time.Duration `json:"noted_ttl,omitempty"`
 	NodeBoot  string        `json:"node_boot,omitempty"`
@@ -183,6 +187,7 @@ func (v *VolumeVoter) Witness(now Time, host string, revoked bool) VolumeWitness
 		Endless:   v.renewal.Endless,
 		Pods:      v.renewal.Pods,
 		Voters:    v.round.Voters,
+		Bond:      v.round.Bond,
 		NodeBoot:  v.renewal.NodeBoot,
 		CopyFresh: v.renewal.CopyFresh,
 	}
@@ -197,6 +202,7 @@ func (v *VolumeVoter) Witness(now Time, host string, revoked bool) VolumeWitness
 type VolumeQuestion struct {
 	Host      string
 	Voters    []string
+	Bond      Bond                     // the last one that the only voter had with Host (V8); 0 = none
 	Witnesses map[string]VolumeWitness // by voter
 	Pods      []uint32                 // that may have started on the host
 	Wait      time.Duration            // the least silence that the owner asks for
@@ -225,7 +231,15 @@ type VolumeLapse struct {
 // only after the longer wait.
 func (q VolumeQuestion) Lapsed() (lapse VolumeLapse, err error) {
 	if len(q.Voters) < VolumeVoters {
-		return lapse, fmt.Errorf("the cluster has fewer than %d voters", VolumeVoters)
+		if len(q.Voters) != 1 || q.Bond == 0 {
+			return lapse, fmt.Errorf("the cluster has fewer than %d voters, and %s had no bond with the master", VolumeVoters, q.Host)
+		}
+		witness := q.Witnesses[q.Voters[0]]
+		if witness.Bond != q.Bond && !witness.Endless && !offVolumeBond { // off… is a test control
+			witness = VolumeWitness{}
+		}
+		witness.Voters = q.Voters
+		q.Witnesses = map[string]VolumeWitness{q.Voters[0]: witness}
 	}
 	var (
 		sure          []string // voters that know that their last grant has run out

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Checks lease.pml, pledge.pml, gate.pml, volume.pml and hostfence.pml with spin: that the promises hold, that each protection is missed when
+# Checks lease.pml, pledge.pml, gate.pml, pair.pml, volume.pml and hostfence.pml with spin: that the promises hold, that each protection is missed when
 # it is switched off, and that the model reaches the states that matter. The last line is
 # the result.
 set -eu -o pipefail
@@ -70,6 +70,11 @@ holds pledge "pledges end before the next holder is acknowledged"
 pledge_off="CLEAR_WHILE_PLEDGED CLEAR_UNKNOWN_TERM FORGET_PLEDGES NO_CATCH_UP"
 for f in $pledge_off SEE_OUTLASTED SEE_CLEARED; do red "$f" "-D$f"; done
 
+model=pair.pml
+holds pair "the standby of a pair takes over only from a master that is bound, and has no lease"
+pair_off="PAIR_NO_COVER PAIR_FORGET_BOND PAIR_CLAIM_EARLY PAIR_CLAIM_LATE PAIR_SHORT_CLAIM PAIR_NO_WAIT PAIR_DEAF PAIR_BLIND"
+for f in $pair_off SEE_PAIR_TAKEOVER SEE_PAIR_ALONE; do red "$f" "-D$f"; done
+
 model=volume.pml
 holds volume "no pod is heard after its volume has moved"
 volume_off="VOLUME_NO_WAIT VOLUME_NO_REVOKE VOLUME_COUNT_BLIND VOLUME_ANY_PODS VOLUME_ENDLESS_ALONE VOLUME_ANY_ORDER VOLUME_NO_RESTART_WAIT VOLUME_KEEP_NOTE VOLUME_TRUST_OLD_DISK"
@@ -105,5 +110,5 @@ holds waits "a control plane that waits in silence" -DMAXTERM=2 -DWAITS
 wait $controls || { echo "model: the controls did not run"; exit 1; }
 [ ! -e "$dir/green" ] || { echo "model: FAILED: a protection can be switched off, and spin does not notice"; exit 1; }
 n=$(ls "$dir"/*.red | wc -l)
-[ "$n" = 52 ] || { echo "model: FAILED: $n of 52 controls ran"; exit 1; }
-echo "model: ok: $total states, at most one live control plane and no write lost in each; red, as they must be: $off GRANT_WHILE_PAUSED NO_KERNEL_FENCE WAIT_UNFENCED $pledge_off $gate_off $volume_off $host_off $evictions_off; reached: a silenced master, one that resumes, a lease that outlasts its term, a failover, the way back, a resume, a protected failover, a moved volume, a fenced host, one that resumes"
+[ "$n" = 62 ] || { echo "model: FAILED: $n of 62 controls ran"; exit 1; }
+echo "model: ok: $total states, at most one live control plane and no write lost in each; red, as they must be: $off GRANT_WHILE_PAUSED NO_KERNEL_FENCE WAIT_UNFENCED $pledge_off $gate_off $pair_off $volume_off $host_off $evictions_off; reached: a silenced master, one that resumes, a lease that outlasts its term, a failover, the way back, a resume, a protected failover, a takeover in a pair, a master that goes on alone, a moved volume, a fenced host, one that resumes"
