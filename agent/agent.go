@@ -16,12 +16,12 @@ import (
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
-	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/events/hooks"
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pair"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/switchover"
 	"relevo.dev/relevo/agent/failover/synchronous"
@@ -55,6 +55,7 @@ type agent struct {
 	registry    registry
 	readiness   *readiness.Checker
 	mastership  *mastership.Supervisor
+	bonder      *pair.Bonder
 	switcher    *switchover.Switcher
 	absence     *absence.Announcer
 	synchronous *synchronous.Guard
@@ -66,8 +67,7 @@ type agent struct {
 	ops         *ops.Handler
 	applied     appliedConfig
 
-	removed  atomic.Pointer[membership.RemovedAgent] // nil unless this host was removed from its cluster
-	recovery quorum.Recovery                         // the request of `relevo recover` that stopped the components
+	removed atomic.Pointer[membership.RemovedAgent] // nil unless this host was removed from its cluster
 }
 
 // Run runs the agent until ctx ends.
@@ -107,10 +107,7 @@ func (a *agent) run(ctx context.Context) error {
 		return removed.Run(ctx)
 	}
 	err := a.runComponents(ctx)
-	switch {
-	case errors.Is(err, errRecoveryRequested):
-		return a.becomeOnlyVoter()
-	case errors.Is(err, membership.ErrRemoved):
+	if errors.Is(err, membership.ErrRemoved) {
 		a.enterRemovedState(*a.membership.Removed())
 		ctx, stop := context.WithCancel(ctx)
 		var wg sync.WaitGroup
@@ -350,6 +347,7 @@ func (a *agent) prepareToStop(ctx context.Context) {
 	}
 	a.rolling.Await(ctx)
 	a.switcher.HandOver(ctx, "the agent was stopped")
+	a.bonder.Leave(ctx)
 	a.synchronous.Leave(ctx)
 	a.membership.HandOverVote(ctx)
 	a.absence.TellCandidates(ctx)
@@ -359,7 +357,7 @@ func (a *agent) prepareToStop(ctx context.Context) {
 func (a *agent) runFuncs() []func(context.Context) error {
 	funcs := append(slices.Clip(a.registry.runFuncs),
 		a.cluster.Pool.Run, a.cluster.Quorum.Run, a.cluster.Announcements.Run, a.cluster.API.Run, a.audit.Run,
-		a.watchAddress, a.watchReload, a.awaitRecovery)
+		a.watchAddress, a.watchReload)
 	if a.hooks != nil {
 		funcs = append(funcs, a.hooks.Run)
 	}

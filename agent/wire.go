@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/failover/grace"
 	"relevo.dev/relevo/agent/failover/losses"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pair"
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/reconnect"
@@ -56,10 +57,12 @@ func (a *agent) wire() {
 		Overrides: mastership.Overrides{Exit: a.opts.Exit, Fence: a.opts.Fence, Probe: a.opts.Probe},
 	}))
 	a.synchronous = add(a, synchronous.New(c, h, a.mastership, a.readiness, a.timeline))
+	ledger := add(a, losses.New(c, h, a.readiness))
+	a.bonder = add(a, pair.New(c, h, a.mastership, a.readiness, ledger, a.timeline))
+	a.registry.reports.Pair = a.bonder
 	add(a, reconnect.New(c, h))
 	add(a, grace.New(c, h))
 	memory := add(a, resident.New(c, a.opts.Memory))
-	ledger := add(a, losses.New(c, h, a.readiness))
 	mover := add(a, pods.New(c, h, a.timeline, a.opts.Pods))
 	a.switcher = add(a, switchover.New(c, h, a.mastership, a.readiness, drainer, a.timeline))
 	add(a, switchover.NewTarget(c, h, a.monitor, a.readiness))
@@ -77,6 +80,7 @@ func (a *agent) wire() {
 		Host:       h,
 		Audit:      a.audit,
 		Membership: a.membership,
+		Bonder:     a.bonder,
 		Readiness:  a.readiness,
 		Status:     a.status,
 		Trust:      a.trust,

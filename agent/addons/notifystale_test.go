@@ -73,8 +73,6 @@ func TestNotifyNothingStaleAfterRecovery(t *testing.T) {
 		})()
 		time.Sleep(3 * time.Minute)
 		n2.MustOrder(api.Order{Verb: api.VerbRecover, To: "n1,v3"})
-		restart(n2)
-		w.Isolate(n1, true) // The restart has healed the links of n2.
 		time.Sleep(18 * time.Second)
 		o.read += len(o.unread())
 		o.cutOff(false, n1)

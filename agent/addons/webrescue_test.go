@@ -110,13 +110,6 @@ func (b tab) plan(order string) (plan struct {
 	return plan
 }
 
-// restart does what systemd does for an agent that ends after a recovery.
-func restart(h *testcluster.Host) {
-	time.Sleep(2 * time.Second)
-	h.Crash()
-	h.Boot()
-}
-
 // TestPhoneRecovers follows the owner from the message to the new master.
 func TestPhoneRecovers(t *testing.T) {
 	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
@@ -144,7 +137,6 @@ func TestPhoneRecovers(t *testing.T) {
 		}
 		phone.want("do", `{"verb":"recover","to":"n1,v3","digest":"`+early.Digest+`"}`, 409, "has changed")
 		phone.want("do", `{"verb":"recover","to":"n1,v3","digest":"`+plan.Digest+`"}`, 200, "")
-		restart(n2)
 		o.gets(3*time.Minute, "n2 took over")
 	})
 }
@@ -159,13 +151,13 @@ func TestPhoneRecoversPair(t *testing.T) {
 		phone := b.login(b.link(n2, "phone", api.Admin))
 		time.Sleep(time.Second)
 		w.Host("n1").Crash()
-		restart(n2)
+		n2.Crash()
+		n2.Boot()
 		phone.page = newTab(t, n2).page
 		time.Sleep(time.Minute)
 		phone.want("status", "", 200, `"rescue":{"verb":"recover","node":"n2"}`)
 		time.Sleep(time.Duration(phone.plan(`"verb":"recover"`).Wait) * time.Second)
 		phone.want("do", `{"verb":"recover","to":"n1","digest":"`+phone.plan(`"verb":"recover"`).Digest+`"}`, 200, "")
-		restart(n2)
 		w.Until(time.Minute, "n2 serves", func() bool { return w.Master() == "n2" })
 	})
 }
@@ -197,5 +189,25 @@ func TestPhoneForcesFailover(t *testing.T) {
 		}
 		phone.want("do", `{`+order+`,"digest":"`+plan.Digest+`"}`, 200, "n2 is being promoted")
 		w.Until(time.Minute, "n2 serves", func() bool { s := v3.MustStatus(); return s.Term == 2 && s.Master != nil && s.Master.HasWorkingAPI() })
+	})
+}
+
+// TestPhoneFreesMasterOfPair: after a blackout only the master boots, whose standby may have taken over.
+func TestPhoneFreesMasterOfPair(t *testing.T) {
+	run(t, "n1 n2", func(t *testing.T, w *testcluster.World) {
+		w.UseTiebreaker()
+		n1 := w.Host("n1")
+		n1.Adopt(100)
+		w.Start()
+		w.Armed("n1")
+		w.CutAllPower()
+		n1.Boot()
+		time.Sleep(time.Minute)
+		b := newTab(t, n1)
+		phone := b.login(b.link(n1, "phone", api.Admin))
+		phone.want("status", "", 200, `"rescue":{"verb":"recover","node":"n1"}`)
+		time.Sleep(time.Duration(phone.plan(`"verb":"recover"`).Wait) * time.Second)
+		phone.want("do", `{"verb":"recover","to":"n2","digest":"`+phone.plan(`"verb":"recover"`).Digest+`"}`, 200, "")
+		w.Until(2*time.Minute, "n1 serves", func() bool { return w.Master() == "n1" })
 	})
 }

@@ -47,6 +47,9 @@ func (s Status) Headline() string {
 // ServicesUnknown reports whether a master serves, and has failed to tell which services run.
 func (s Status) ServicesUnknown() bool { return s.Workloads != nil && s.Workloads.Unknown != "" }
 
+// MasterWaits reports whether the master of a pair does not serve until its standby answers.
+func (s Status) MasterWaits() bool { return s.Failover.Pair != nil && s.Failover.Pair.Stranded }
+
 func (s Status) masterWords() string {
 	m := s.Master
 	switch {
@@ -62,6 +65,8 @@ func (s Status) masterWords() string {
 		return fmt.Sprintf("no master (term %d has ended)", s.Term)
 	case m.State == MasterUnknown:
 		return fmt.Sprintf("%s does not answer (master of term %d)", m.Node, m.Term)
+	case s.MasterWaits():
+		return fmt.Sprintf("no master runs (%s waits for %s)", m.Node, s.Failover.Pair.Partner)
 	case m.State == MasterStarting:
 		return fmt.Sprintf("%s is to be master in term %d, and starts", m.Node, m.Term)
 	case m.State == MasterStopping:

@@ -3,9 +3,6 @@ package api
 // WebPort is where the web UI listens, unless its owner has chosen otherwise.
 const WebPort = 7443
 
-// CodePartnerAwaited is a master of a pair, [Values.Node], that waits for its standby [Values.Other] after a blackout.
-const CodePartnerAwaited Code = "partner-awaited"
-
 // Rescue is the last resort that the problems of a status advise. It may lose writes, so only a person orders it.
 type Rescue struct {
 	Verb Verb   `json:"verb"`           // [VerbRecover] on Node, or [VerbFailover] with force to Node

@@ -16,8 +16,9 @@ type Plan struct {
 	Checks   []Finding `json:"checks"`
 	// Checked is the revision up to which the copy was compared with the datastore; in a forced failover, its last.
 	Checked int64 `json:"checked_revision,omitempty"`
-	// Lost names the voters that VerbRecover removes.
-	Lost []string `json:"lost,omitempty"`
+	// Lost names the hosts without which VerbRecover goes on. It removes them, unless MayReturn is set.
+	Lost      []string `json:"lost,omitempty"`
+	MayReturn bool     `json:"may_return,omitempty"`
 	// Wait is how long they still have to be missing for that.
 	Wait float64 `json:"wait_seconds,omitempty"`
 	// Digest stands for the plan of a recovery or a forced failover. An order with it is refused if the plan has changed since.

@@ -137,6 +137,25 @@ type Failover struct {
 	Why      []string `json:"why,omitempty"` // why it is not possible
 	// Manual means that an operator could promote To, and that the owner has accepted that. Possible is false then.
 	Manual bool `json:"manual,omitempty"`
+	// Pair is set if the cluster has a single voter and a tiebreaker.
+	Pair *Pair `json:"pair,omitempty"`
+}
+
+// How to set a tiebreaker up, and what the owner should know before that.
+const (
+	TiebreakerSteps = "on both hosts, write `tiebreaker: gateway` " + InConfig + ", then `sudo systemctl reload relevo`"
+	TiebreakerTerms = "The router then breaks the tie, which is safe if two hosts that both reach it also hear each other. " +
+		"The price: if only one host boots after a blackout, it waits for the other, or for you"
+)
+
+// Pair describes two hosts that fail over by a tiebreaker.
+type Pair struct {
+	Tiebreaker string `json:"tiebreaker"`
+	Armed      bool   `json:"armed"`             // the standby takes over if the master is lost
+	Partner    string `json:"partner,omitempty"` // the other host, while there is a bond with it
+	Why        string `json:"why,omitempty"`     // it is not armed; "" = that is about to change, or depends on the standby
+	// Stranded means that the master waits for Partner, which may have taken over.
+	Stranded bool `json:"stranded,omitempty"`
 }
 
 // Survival tells whether the cluster would survive its master. Unlike [Failover], it rests only on what the master,

@@ -79,6 +79,11 @@ type Directory struct {
 	// UnknownCaller wakes package trust when a call comes from a host that is not in the roster.
 	UnknownCaller chan struct{}
 
+	// Pair is this host's part in a bond of two hosts.
+	Pair Pair
+	// VoteDoubted gives package membership a member that no longer takes this host for a voter; see DoubtVote.
+	VoteDoubted chan string
+
 	phase       phase
 	tags        tags
 	absences    absences
@@ -104,6 +109,8 @@ func New(cfg *config.Config, version string, clock leasefile.Clock, log *slog.Lo
 		Arbiter:       &ArbiterClient{},
 		Dial:          (&net.Dialer{}).DialContext,
 		UnknownCaller: make(chan struct{}, 1),
+		Pair:          Pair{CallDue: make(chan struct{}, 1)},
+		VoteDoubted:   make(chan string, 1),
 	}
 	d.Live.Store(cfg)
 	return d

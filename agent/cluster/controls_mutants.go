@@ -2,7 +2,10 @@
 
 package cluster
 
-var offIsolation bool
+var offIsolation, offPairGuard bool
 
-// SwitchOff switches one protection off: "silence"; "" switches it on.
-func SwitchOff(name string) { offIsolation = name == "silence" }
+// SwitchOff switches one protection off: "silence" or "pair guard"; "" switches all on.
+func SwitchOff(name string) {
+	offIsolation = name == "silence"
+	offPairGuard = name == "pair guard"
+}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"path/filepath"
@@ -41,6 +42,11 @@ func (d *Directory) QuorumConfig() quorum.Config {
 	cfg.Unproven = true // the store may be an old copy, so raft waits until another voter has vouched for it
 	cfg.Voter = d.Config.Voter
 	cfg.Now = d.Now
+	cfg.Guard = func(ctx context.Context, c quorum.Command) (func(), error) {
+		ctx, cancel := context.WithTimeout(ctx, 2*d.Patience()) // a bond that has not ended by then waits for the standby
+		defer cancel()
+		return d.Pair.guard(ctx, c)
+	}
 	return cfg
 }
 
@@ -48,6 +54,14 @@ func (d *Directory) QuorumConfig() quorum.Config {
 // suspended. The other voters must remove a suspended vote first; see [quorum.Suspend].
 func (d *Directory) WantsVote() bool {
 	return d.Config.Voter && (d.Quorum == nil || !d.Quorum.Suspended())
+}
+
+// DoubtVote has this host compare its vote with what a member knows. It does not wait.
+func (d *Directory) DoubtVote(member string) {
+	select {
+	case d.VoteDoubted <- member:
+	default:
+	}
 }
 
 // RaftStream adapts the peer port's layer to raft's interface.

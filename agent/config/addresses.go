@@ -48,6 +48,24 @@ func addr(p *netip.Addr) setter {
 	}
 }
 
+// TiebreakerGateway is the tiebreaker that stands for the gateway of the agent's interface.
+const TiebreakerGateway = "gateway"
+
+func tiebreaker(p *string) setter {
+	return func(d *decoder, n *yaml.Node, path string) {
+		s, ok := d.Text(n, path, TiebreakerGateway+" or an IPv4 address")
+		if !ok {
+			return
+		}
+		s = strings.ToLower(strings.TrimSpace(s))
+		if a, err := netip.ParseAddr(s); s != TiebreakerGateway && (err != nil || !a.Is4() || (!a.IsGlobalUnicast() && !a.IsLinkLocalUnicast())) {
+			d.Fail(n, path, "%s is neither %s nor the IPv4 address of a device on the LAN, such as 192.168.1.1%s", yamlread.Quote(s), TiebreakerGateway, addressSlip(s))
+			return
+		}
+		*p = s
+	}
+}
+
 func checkHost(h string) error {
 	if _, err := netip.ParseAddr(h); err == nil {
 		return nil

@@ -12,7 +12,8 @@ var notCompared = map[string]string{
 	"the certificates enforce it": "cluster",
 	"each standby compares it, or what follows from it, with the master: see package readiness": `candidate.vip.address candidate.vip.port
 		candidate.control_plane.kind candidate.control_plane.datastore.kind candidate.control_plane.identity`,
-	"one member's word counts": "accept_manual_failover",
+	"the hosts of a pair compare the addresses that it stands for":                               "tiebreaker",
+	"one member's word counts":                                                                   "accept_manual_failover",
 	"the master reports a standby that does not confirm, and one on Wi-Fi may differ on purpose": "candidate.replica.synchronous",
 	"it names this host, its files, its addresses or its units": `node data_dir interface advertise gossip.port gossip.key_file peer.port
 		peer.pki_dir join mdns.backend http.listen socket services.dir kubernetes.node kubernetes.api.url kubernetes.api.ca_file

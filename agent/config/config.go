@@ -65,6 +65,8 @@ type Config struct {
 	MaxFailovers int
 	// AcceptLostWrites lets a standby take over by itself although it may lack acknowledged writes.
 	AcceptLostWrites bool
+	// Tiebreaker lets two hosts fail over: [TiebreakerGateway] or an IPv4 address; "" = none.
+	Tiebreaker string
 	// AcceptManualFailover means that fewer than three voters are not reported as a problem.
 	AcceptManualFailover bool
 	// Voter allows this host to vote.

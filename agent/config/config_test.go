@@ -283,6 +283,15 @@ func TestNameAndListAsPeopleWriteThem(t *testing.T) {
 	}
 }
 
+func TestTiebreaker(t *testing.T) {
+	for text, want := range map[string]string{"gateway": "gateway", "Gateway": "gateway", "192.168.1.1": "192.168.1.1", "router": "", "127.0.0.1": "", "fe80::1": ""} {
+		c, err := parse(strings.NewReader("cluster: home\ntiebreaker: '"+text+"'\n"), "relevo.yaml", hostN1)
+		if (err != nil) != (want == "") || err == nil && c.Tiebreaker != want {
+			t.Errorf("%s gives %+v, %v", text, c, err)
+		}
+	}
+}
+
 func TestEtcdIsDerived(t *testing.T) {
 	c := mustParse(t, strings.Replace(candidate1(""), "path: /var/lib/kine/x.db", "kind: etcd", 1))
 	if got, want := c.Candidate.ControlPlane.Datastore, (Datastore{Kind: DatastoreEtcd, Path: "/var/lib/etcd", URL: "http://127.0.0.1:2379"}); got != want {

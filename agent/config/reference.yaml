@@ -36,6 +36,10 @@ max_failovers: unlimited
 # false: wait for the master, or for `relevo failover --force`.
 accept_lost_writes: false
 
+# `gateway`, or the IPv4 address of a device on the LAN that is always on, on both of two
+# hosts: they fail over by themselves. Read docs/two-hosts.md first. No effect with three voters.
+tiebreaker: ""
+
 # Two hosts cannot fail over automatically. true, on either: do not report that while the
 # standby is ready. No effect with three voters.
 accept_manual_failover: false

@@ -11,7 +11,7 @@ import (
 func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 	n := *c
 	n.Log, n.MaxLag, n.MaxFailovers, n.Fence, n.Join = next.Log, next.MaxLag, next.MaxFailovers, next.Fence, next.Join
-	n.AcceptManualFailover, n.AcceptLostWrites = next.AcceptManualFailover, next.AcceptLostWrites
+	n.AcceptManualFailover, n.AcceptLostWrites, n.Tiebreaker = next.AcceptManualFailover, next.AcceptLostWrites, next.Tiebreaker
 	probe := c.Health.Probe
 	n.Health = next.Health
 	n.Health.Probe = probe
@@ -29,7 +29,7 @@ func (c *Config) Reload(next *Config) (now *Config, waiting []string) {
 
 // reloaded lists the keys and sections that [Config.Reload] takes over, but for health.probe.
 var reloaded = []string{
-	"log", "max_lag", "max_failovers", "fence", "join", "accept_manual_failover", "accept_lost_writes", "health",
+	"log", "max_lag", "max_failovers", "fence", "join", "accept_manual_failover", "accept_lost_writes", "tiebreaker", "health",
 	"kubernetes", "domains", "backup", "updates", "candidate.priority", "candidate.never", "candidate.pod_failover",
 	"candidate.rehearsal.every", "candidate.rehearsal.at", "candidate.replica.verify_interval", "candidate.replica.synchronous",
 }

@@ -17,7 +17,7 @@ func TestReload(t *testing.T) {
 		}
 		return c
 	}
-	live := []string{"Log.Level", "MaxLag", "MaxFailovers", "AcceptManualFailover", "AcceptLostWrites", "Fence.Command", "Fence.Timeout", "Join", "Candidate.Priority", "Candidate.Never", "Candidate.PodFailover", "Candidate.Replica.VerifyInterval", "Candidate.Replica.Synchronous", "Candidate.Rehearsal.Every", "Candidate.Rehearsal.At"}
+	live := []string{"Log.Level", "MaxLag", "MaxFailovers", "AcceptManualFailover", "AcceptLostWrites", "Tiebreaker", "Fence.Command", "Fence.Timeout", "Join", "Candidate.Priority", "Candidate.Never", "Candidate.PodFailover", "Candidate.Replica.VerifyInterval", "Candidate.Replica.Synchronous", "Candidate.Rehearsal.Every", "Candidate.Rehearsal.At"}
 	var walk func(path string, v reflect.Value, f func(path string, v reflect.Value))
 	walk = func(path string, v reflect.Value, f func(string, reflect.Value)) {
 		switch {

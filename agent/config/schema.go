@@ -44,6 +44,7 @@ func schema(c *Config) []field {
 		value("max_lag", duration(&c.MaxLag, time.Second, time.Hour)),
 		value("max_failovers", integerOr("unlimited", lease.Unlimited, &c.MaxFailovers, 0, 100)),
 		value("accept_lost_writes", boolean(&c.AcceptLostWrites)),
+		value("tiebreaker", orEmpty(&c.Tiebreaker, tiebreaker(&c.Tiebreaker))),
 		value("accept_manual_failover", boolean(&c.AcceptManualFailover)),
 		value("voter", boolean(&c.Voter)),
 		section("gossip", func() []field {

@@ -30,6 +30,7 @@ func (c *Config) YAML() string {
 		w.raw(0, "max_failovers", strconv.Itoa(c.MaxFailovers))
 	}
 	w.raw(0, "accept_lost_writes", strconv.FormatBool(c.AcceptLostWrites))
+	w.str(0, "tiebreaker", c.Tiebreaker)
 	w.raw(0, "accept_manual_failover", strconv.FormatBool(c.AcceptManualFailover))
 	w.raw(0, "voter", strconv.FormatBool(c.Voter))
 	w.raw(0, "gossip", "")

@@ -74,6 +74,8 @@ type Host struct {
 	Hot          Hot         // nil: the control plane does not run on a standby
 	NotHotReason string      // why Hot runs only while the master is silent; "" = it runs all the time
 
+	// OpenTiebreaker is [vip.OpenLine].
+	OpenTiebreaker func(ctx context.Context) (TiebreakerLine, error)
 	// Kept reads the datastores that were set aside. nil: no lost writes are reported.
 	Kept KeptDatabases
 	// BeforeSwitchover is called before a switchover takes the virtual IP from this host; see [hotstandby.Refuse]. nil: not
@@ -187,6 +189,7 @@ func New(cfg Config) (*Host, error) {
 		NodeGrace:         nodeGrace{candidate, inspector},
 		LeaseWatch:        unitWatch{manager},
 		RefuseConnections: gate.RefuseConnections,
+		OpenTiebreaker:    openTiebreaker,
 		Restarting:        func(ctx context.Context) bool { return manager.Restarting(ctx, Unit) },
 		UngatedTerm:       ungatedTerm,
 		RebuildTime:       data.RebuildTime,
@@ -246,6 +249,14 @@ func New(cfg Config) (*Host, error) {
 		}
 	}
 	return host, nil
+}
+
+func openTiebreaker(ctx context.Context) (TiebreakerLine, error) {
+	line, err := vip.OpenLine(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return line, nil
 }
 
 // NewData builds the parts that handle the datastore and the identity: the source that serves them to standbys, the

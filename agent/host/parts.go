@@ -88,6 +88,14 @@ type Address interface {
 	Reinstate(ctx context.Context) bool
 }
 
+// TiebreakerLine asks the tiebreaker of a pair. See [vip.Line].
+type TiebreakerLine interface {
+	Aim(own, tiebreaker netip.Addr) (vip.Station, netip.Addr, error)
+	Ask(mark vip.Mark, partner vip.Station)
+	Drain(partner vip.Station) vip.Overheard
+	Close() error
+}
+
 // Source serves the datastore and the identity to standbys.
 type Source interface {
 	http.Handler

@@ -41,11 +41,11 @@ func (m *Manager) checkAfterBoot(ctx context.Context) error {
 // askAtVirtualIP asks the host that has the virtual IP, if one has it. A board that has restored a backup is no member
 // that this host knows, and all that it knows may have been away as long as it was.
 func (m *Manager) askAtVirtualIP(ctx context.Context) error {
-	cfg := m.cluster.Config
-	if cfg.Candidate == nil || cfg.Candidate.VIP == nil || offAddress {
+	addr := m.portAtVirtualIP()
+	if addr == "" {
 		return nil
 	}
-	v, err := m.cluster.Port.WhyAt(ctx, netip.AddrPortFrom(cfg.Candidate.VIP.Address.Addr(), uint16(cfg.Peer.Port)).String())
+	v, err := m.cluster.Port.WhyAt(ctx, addr)
 	if err != nil || !v.Removed {
 		return nil
 	}
@@ -53,6 +53,29 @@ func (m *Manager) askAtVirtualIP(ctx context.Context) error {
 		return m.acceptRemoval(ctx, x)
 	}
 	return nil
+}
+
+// meetsAtVirtualIP reports whether a member answers at the virtual IP. It may have taken over, and have a new address.
+func (m *Manager) meetsAtVirtualIP(ctx context.Context, node string) bool {
+	addr := m.portAtVirtualIP()
+	if addr == "" {
+		return false
+	}
+	if m.host.Address != nil {
+		if own, _ := m.host.Address.State(); own.Held || own.Retained { // it would log its own call as a stranger's
+			return false
+		}
+	}
+	return m.cluster.Port.Meet(ctx, addr, node) == nil
+}
+
+// portAtVirtualIP returns the peer port at the virtual IP; "" = there is no such address.
+func (m *Manager) portAtVirtualIP() string {
+	cfg := m.cluster.Config
+	if cfg.Candidate == nil || cfg.Candidate.VIP == nil || offAddress {
+		return ""
+	}
+	return netip.AddrPortFrom(cfg.Candidate.VIP.Address.Addr(), uint16(cfg.Peer.Port)).String()
 }
 
 // otherMembers returns the members of the roster, without this host.

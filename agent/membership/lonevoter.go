@@ -19,7 +19,7 @@ const foundLimit = 10 * time.Second
 // hearing is what a host that votes alone has learnt of the others since its boot.
 type hearing struct {
 	answered map[string]bool // by all that were asked
-	gossiped map[string]bool // a member that was alive stays here: it may be cut off again, and be the master
+	seen     map[string]bool // a member that was alive stays here: it may be cut off again, and be the master
 }
 
 // hearOthers keeps a host that votes alone waiting until the others have told it what they have agreed on. They may
@@ -30,7 +30,7 @@ type hearing struct {
 // slow or refuses it.
 func (m *Manager) hearOthers(ctx context.Context) error {
 	defer m.cluster.Awaited.Store(nil)
-	h := &hearing{answered: map[string]bool{}, gossiped: map[string]bool{}}
+	h := &hearing{answered: map[string]bool{}, seen: map[string]bool{}}
 	end := time.Now().Add(m.searchLimit())
 	t := time.NewTicker(answerLimit)
 	defer t.Stop()
@@ -76,7 +76,7 @@ func (m *Manager) unheard(h *hearing) []string {
 // askUnheard asks each of them once. It returns errForgot if one knows more than this host's vote.
 func (m *Manager) askUnheard(ctx context.Context, h *hearing) error {
 	nodes := m.unheard(h)
-	errs := make([]error, len(nodes))
+	errs, atVIP := make([]error, len(nodes)), make([]bool, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {
 		limit := answerLimit
@@ -86,7 +86,12 @@ func (m *Manager) askUnheard(ctx context.Context, h *hearing) error {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, limit)
 			defer cancel()
-			errs[i] = m.confirmWatermark(ctx, node)
+			var meeting sync.WaitGroup
+			meeting.Go(func() { atVIP[i] = m.meetsAtVirtualIP(ctx, node) })
+			if errs[i] = m.confirmWatermark(ctx, node); errs[i] == nil {
+				cancel()
+			}
+			meeting.Wait()
 		})
 	}
 	wg.Wait()
@@ -95,6 +100,7 @@ func (m *Manager) askUnheard(ctx context.Context, h *hearing) error {
 			return errForgot
 		}
 		h.answered[node] = errs[i] == nil
+		h.seen[node] = h.seen[node] || atVIP[i]
 	}
 	return nil
 }
@@ -105,9 +111,9 @@ func (m *Manager) isFound(h *hearing, node string) bool {
 	members := m.otherMembers()
 	enrolled := slices.Contains(members, node)
 	if other, ok := m.cluster.Member(node); ok && other.Status == gossip.Alive && (enrolled || len(members) == 0) {
-		h.gossiped[node] = true
+		h.seen[node] = true
 	}
 	at := m.cluster.Port.Presence(node)
 	// An announcement counts only while it lasts: caches keep it for two minutes after a power cut.
-	return h.gossiped[node] || at == peer.Proven || enrolled && (at == peer.Perhaps || slices.Contains(m.cluster.AnnouncedMembers(), node))
+	return h.seen[node] || at == peer.Proven || enrolled && (at == peer.Perhaps || slices.Contains(m.cluster.AnnouncedMembers(), node))
 }

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/util/durable"
 )
@@ -102,9 +103,12 @@ func (p *watermarks) set(node string, known quorum.Watermark) (was quorum.Waterm
 // tooOld begins what people are told about a vote that is older than its promises.
 const tooOld = "the vote on this host's disk is older than what this host has promised with it: was an older copy of the disk put back?"
 
-// errForgot ends the agent of a host with such a vote. It starts again, and suspends the vote before raft uses
+// superseded takes its place for the only voter of a cluster that has gone on without it.
+const superseded = "another host has become the only voter while this one was away."
+
+// errForgot ends the agent of a host with either vote. It starts again, and suspends the vote before raft uses
 // it.
-var errForgot = errors.New(tooOld + " The agent starts again, and lets the others renew the vote")
+var errForgot = errors.New("the other members know more than this host's vote does. The agent starts again, and lets the others renew the vote")
 
 func (m *Manager) handleWatermark(_ context.Context, from string, in WatermarkRequest) (WatermarkReply, error) {
 	out := WatermarkReply{Voter: m.cluster.IsVoter(from), Own: m.cluster.Quorum.Watermark()}
@@ -189,6 +193,8 @@ func (m *Manager) OpenVote(ctx context.Context) error {
 			return fmt.Errorf("%w. No other voter answers now. As soon as one does, the others renew this vote by themselves", err)
 		case damaged:
 			m.log.Error("the vote on this host's disk is damaged. This host does not vote until the others have renewed its vote, which they do by themselves", "err", err)
+		case forgot && known.RecoveredSince(stored):
+			m.log.Warn(superseded + " This host gives up its vote, and follows")
 		case forgot:
 			m.log.Error(tooOld+" This host does not vote until the others have renewed its vote, which they do by themselves",
 				"stored", stored, "promised", known)
@@ -311,6 +317,11 @@ func (m *Manager) exchangeWatermarks(ctx context.Context) error {
 			t.Stop()
 		case <-members:
 			t.Stop()
+		case member := <-m.cluster.VoteDoubted:
+			t.Stop()
+			if errors.Is(m.confirmWithin(ctx, member), errForgot) {
+				return errForgot
+			}
 		case <-t.C:
 		}
 	}
@@ -342,13 +353,13 @@ func (m *Manager) sendWatermark(ctx context.Context, toAll bool) error {
 	var forgot, confirmed atomic.Bool
 	var wg sync.WaitGroup
 	for _, node := range m.cluster.Voters(toAll) {
-		if !unproven && m.watermarks.heard(node, own) {
+		member, _ := m.cluster.Member(node)
+		mayHaveTakenOver := cluster.TagNumber(member.Tags[cluster.TagTerm]) > m.cluster.Term.Load() && m.votesAlone()
+		if !unproven && m.watermarks.heard(node, own) && !mayHaveTakenOver {
 			continue
 		}
 		wg.Go(func() {
-			ctx, cancel := context.WithTimeout(ctx, answerLimit)
-			defer cancel()
-			switch err := m.confirmWatermark(ctx, node); {
+			switch err := m.confirmWithin(ctx, node); {
 			case err == nil:
 				confirmed.Store(true)
 			case errors.Is(err, errForgot):
@@ -364,6 +375,13 @@ func (m *Manager) sendWatermark(ctx context.Context, toAll bool) error {
 		q.Prove()
 	}
 	return nil
+}
+
+// confirmWithin is [Manager.confirmWatermark] with the usual limit.
+func (m *Manager) confirmWithin(ctx context.Context, node string) error {
+	ctx, cancel := context.WithTimeout(ctx, answerLimit)
+	defer cancel()
+	return m.confirmWatermark(ctx, node)
 }
 
 // confirmWatermark tells a member what this host has promised. It returns errForgot if that one knows more.

@@ -15,9 +15,9 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/failover/losses"
+	"relevo.dev/relevo/agent/failover/pair"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/membership"
@@ -34,6 +34,7 @@ type Handler struct {
 	host       *host.Host
 	losses     *losses.Ledger
 	membership *membership.Manager
+	bonder     *pair.Bonder
 	readiness  *readiness.Checker
 	status     *status.Reporter
 	trust      *trust.Registrar
@@ -44,8 +45,7 @@ type Handler struct {
 	logins      logins
 	logged      loggedCredentials
 	provisional provisionalCredentials
-	recoveries  chan quorum.Recovery // buffered by one
-	failovers   chan manualFailover  // buffered by one, see Run
+	failovers   chan manualFailover // buffered by one, see Run
 }
 
 // Config holds what a [Handler] needs.
@@ -55,6 +55,7 @@ type Config struct {
 	Host       *host.Host // nil = this host is no candidate
 	Losses     *losses.Ledger
 	Membership *membership.Manager
+	Bonder     *pair.Bonder
 	Readiness  *readiness.Checker
 	Status     *status.Reporter
 	Trust      *trust.Registrar
@@ -78,7 +79,7 @@ func New(c Config) *Handler {
 		status:     c.Status,
 		trust:      c.Trust,
 		actions:    map[api.Verb]api.Action{},
-		recoveries: make(chan quorum.Recovery, 1),
+		bonder:     c.Bonder,
 		failovers:  make(chan manualFailover, 1),
 	}
 	builtIn := []api.Action{

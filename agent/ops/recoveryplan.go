@@ -28,6 +28,9 @@ func obstacle(check, what, remedy string) api.Finding {
 
 // planRecovery checks everything that speaks for or against a recovery. It changes nothing.
 func (h *Handler) planRecovery(ctx context.Context) api.Plan {
+	if pair := h.bonder.Describe(); pair != nil && pair.Stranded {
+		return h.planWithoutStandby(ctx, pair.Partner)
+	}
 	state := h.cluster.Quorum.State()
 	plan := api.Plan{From: state.Holder, Term: state.Term}
 	if h.host != nil {
@@ -52,6 +55,7 @@ func (h *Handler) planRecovery(ctx context.Context) api.Plan {
 		slices.Sort(lost)
 	}
 	plan.Lost = lost
+	plan.MayReturn = len(lost) == 1 && slices.Equal(lost, h.cluster.VoterNames())
 	plan.Add(h.checkLostHosts(ctx, lost)...)
 	if finding, hasVIP := h.checkVIP(ctx, answers[state.Holder].Address); hasVIP {
 		plan.Add(finding)

@@ -212,11 +212,19 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 		if err := j.FollowVIP(ctx, kubeadm.Dir, s, restart); err != nil {
 			return Unfinished(err, "this host is a member now, and its agent runs; its kubelet was left as it is, and the command above moves it")
 		}
-		fmt.Fprint(out, p.nextSteps(true))
+		fmt.Fprint(out, p.nextSteps(true), p.tiebreakerOffer(s))
 		return nil
 	}
 	fmt.Fprint(out, "\n"+p.nextSteps(j.atBoot))
 	return nil
+}
+
+// tiebreakerOffer returns what the owner of a second candidate should know, or "".
+func (p *target) tiebreakerOffer(s api.Status) string {
+	if cfg, err := config.Load(p.Config); err != nil || cfg.Candidate == nil || cfg.Tiebreaker != "" || s.Quorum.Voters != 1 {
+		return ""
+	}
+	return "\nTo fail over without a third host: " + api.TiebreakerSteps + ".\n" + api.TiebreakerTerms + ".\n"
 }
 
 // askMembers asks to be let in: at --address if there is one, and otherwise at the hosts under `join:` and then at

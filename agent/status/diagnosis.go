@@ -53,20 +53,24 @@ func (in observations) findingWithFirewallAdvice(s api.Status, check string, p a
 
 // failoverFinding tells what would follow the loss of the master.
 func (in observations) failoverFinding(s api.Status) api.Finding {
-	p := in.masterProblem(s)
+	p := cmp.Or(in.pairProblem(s), in.masterProblem(s))
 	switch {
 	case s.ServicesOnly:
 		return api.Finding{Check: "failover", Result: api.FindingOK, What: "none is needed: the cluster " + s.Headline()}
 	case p != nil:
 		return in.findingWithFirewallAdvice(s, "failover", *p)
-	case in.manualAccepted(s.Quorum):
+	case in.manualAccepted(s.Quorum) && !isAutomatic(s):
 		return in.manualFinding(s)
-	case !s.Failover.Possible && s.Quorum.Voters < 3:
+	case !s.Failover.Possible && !isAutomatic(s):
 		return asFinding("failover", in.fewVotersProblem(s.Quorum))
 	case !s.Failover.Possible:
 		return in.findingWithFirewallAdvice(s, "failover", in.failoverProblem(s, func(node string) bool { return node == s.Node }))
 	}
-	return api.Finding{Check: "failover", Result: api.FindingOK, What: s.Master.Node + " is the master; if it were lost now, " + s.Failover.To + " would take over"}
+	what := s.Master.Node + " is the master; if it were lost now, " + s.Failover.To + " would take over"
+	if pair := s.Failover.Pair; pair != nil {
+		what += ": both reach the tiebreaker " + pair.Tiebreaker + ", and the standby hears the master ask it"
+	}
+	return api.Finding{Check: "failover", Result: api.FindingOK, What: what}
 }
 
 // takeoverFinding tells whether this host, a standby, is ready.

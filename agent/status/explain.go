@@ -81,7 +81,11 @@ func (in observations) addViews(e *api.Explanation) {
 		e.Over = f.Over
 		e.Wait = f.Wait
 		e.Why = f.Why
-		for _, blocker := range f.Blockers {
+		blockers := in.withPairReason(f.Blockers)
+		if in.answers[e.Arbiter].Pair != nil {
+			e.Why = blockers.Lines()
+		}
+		for _, blocker := range blockers {
 			if blocker.Node == "" {
 				e.ClusterWhy = append(e.ClusterWhy, blocker.Why)
 			}

@@ -29,7 +29,7 @@ func (in observations) failover(standbys []api.Standby) (api.Failover, lease.Blo
 		return impossible(f.To, why[0])
 	}
 	out := api.Failover{Possible: f.Possible, To: f.To}
-	blockers := slices.Clone(f.Blockers)
+	blockers := in.withPairReason(f.Blockers)
 	if f.Possible && findUnready(standbys, f.To) != nil {
 		// It has said so a moment ago, and the arbiter hears it with the next report.
 		blockers = append(blockers, lease.Blocker{Node: f.To})
@@ -100,6 +100,10 @@ func (in observations) whyQuorumNeedsMaster() string {
 // standby needs.
 func (in observations) failoverProblem(s api.Status, told func(node string) bool) api.Problem {
 	_, blockers := in.failover(s.Standbys)
+	if p := in.unarmedProblem(s, blockers); p != nil {
+		return *p
+	}
+	blockers = slices.DeleteFunc(blockers, func(b lease.Blocker) bool { return b.Reason == lease.ReasonFewVoters })
 	why := strings.Join(clusterReasons(blockers, s.Standbys), "; ")
 	lasts := s.Pause != nil || len(s.Standbys) == 0 || blockers.Has(lease.ReasonMaxFailovers) || blockers.Has(lease.ReasonLastVoters)
 	if f := in.answers[in.view.Arbiter].Forecast; f != nil && f.Settling && !lasts {

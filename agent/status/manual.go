@@ -34,7 +34,7 @@ func (r *Reporter) acceptsManualFailover(voters int) bool {
 // markManual sets [api.Failover.Manual] if it is accepted and a standby is ready, with the key that a recovery needs.
 func (in observations) markManual(s *api.Status) {
 	ready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Ready && !in.answers[st.Node].LacksCAKey })
-	if ready >= 0 && !s.Failover.Possible && in.manualAccepted(s.Quorum) {
+	if ready >= 0 && !s.Failover.Possible && s.Failover.Pair == nil && in.manualAccepted(s.Quorum) {
 		s.Failover.Manual = true
 		s.Failover.To = s.Standbys[ready].Node
 	}

@@ -17,7 +17,10 @@ func (in observations) mastershipProblems(out *problemList, s api.Status) {
 	if in.viewErr != nil {
 		out.critical(api.CodeVotersUnknown, about{}, "this host does not know who votes", in.viewErr.Error(), "`journalctl -u relevo` has the details")
 	}
-	if !s.Quorum.HaveQuorum {
+	waiting := in.pairProblem(s)
+	if waiting != nil {
+		*out = append(*out, *waiting)
+	} else if !s.Quorum.HaveQuorum {
 		*out = append(*out, in.quorumProblem(s))
 	} else if p := in.masterProblem(s); p != nil {
 		*out = append(*out, *p)
@@ -36,11 +39,14 @@ func (in observations) mastershipProblems(out *problemList, s api.Status) {
 		*out = append(*out, pauseProblem(s.Pause, in.view.Holder))
 	}
 	in.voterCountProblems(out, s)
-	expectsFailover := s.Master != nil && !isChanging(s.Master) && s.Quorum.HaveQuorum && s.Quorum.Voters >= 3
-	if expectsFailover && !s.Failover.Possible {
+	expectsFailover := s.Master != nil && !isChanging(s.Master) && s.Quorum.HaveQuorum && isAutomatic(s)
+	if expectsFailover && waiting == nil && !s.Failover.Possible {
 		*out = append(*out, in.failoverProblem(s, func(string) bool { return true }))
 	}
 }
+
+// isAutomatic reports whether the cluster has the voters, or the tiebreaker, to fail over by itself.
+func isAutomatic(s api.Status) bool { return s.Quorum.Voters >= 3 || s.Failover.Pair != nil }
 
 func isChanging(m *api.Master) bool {
 	return m.State == api.MasterStarting || m.State == api.MasterStopping

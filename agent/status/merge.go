@@ -104,6 +104,7 @@ func merge(in observations) api.Status {
 	s.NoDeploy = in.noDeploy()
 	s.ServicesOnly = in.servicesOnly(s)
 	s.Failover, _ = in.failover(s.Standbys)
+	s.Failover.Pair = in.pair(s.Quorum)
 	in.markManual(&s)
 	s.MaxLag = in.maxLag.Seconds()
 	if s.Role == api.RoleMaster && (s.Master == nil || s.Master.Node != s.Node) {

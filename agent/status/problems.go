@@ -352,6 +352,8 @@ func (in observations) describeLostMember(m gossip.Member) string {
 		}
 		if spare := in.reserveVoters(); len(spare) > 0 {
 			why += fmt.Sprintf("; %s gets its vote %.0f minutes after the loss", strings.Join(spare, " or "), quorum.ReplaceAfter.Minutes())
+		} else if in.hasBareMajority() {
+			why += fmt.Sprintf(", until the quorum shrinks %.0f minutes after the loss", quorum.ReplaceAfter.Minutes())
 		}
 	}
 	return why

@@ -80,12 +80,15 @@ func (in observations) silentVotersProblem(s api.Status, missing []string) api.P
 	if s.Quorum.Voters == 1 {
 		cause = missing[0] + ", the only voter, does not answer"
 	}
-	theyAre := "they are"
-	if len(missing) == 1 {
-		theyAre = "it is"
+	lasts := "they are lost for good"
+	switch {
+	case s.Quorum.Voters == 1: // it may return
+		lasts = "it stays off"
+	case len(missing) == 1:
+		lasts = "it is lost for good"
 	}
 	successor, keyless := in.recoveryHost(s)
-	do := "switch " + strings.Join(missing, " and ") + " on, or repair the network: then the cluster goes on by itself. Only if " + theyAre + " lost for good: "
+	do := "switch " + strings.Join(missing, " and ") + " on, or repair the network: then the cluster goes on by itself. Only if " + lasts + ": "
 	if keyless {
 		do += "copy /etc/relevo/pki/ca.key from the card of " + missing[0] + " to " + successor +
 			", since no host that is left has it, or restore a backup with `sudo relevo init --restore`. With the key: "

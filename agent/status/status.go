@@ -85,6 +85,8 @@ type Features struct {
 	Services []ServiceSource
 	Findings []FindingSource
 
+	Pair interface{ Describe() *api.Pair }
+
 	// Add-ons supply these parts of a status; nil = the part is left out.
 	Backups interface {
 		Writer() *api.BackupWriter

@@ -66,6 +66,8 @@ type Summary struct {
 	Settings []config.Alike `json:"settings,omitempty"`
 	// Leads is set while this host leads a job.
 	Leads bool `json:"leads,omitempty"`
+	// Pair is this host's view of a pair with a tiebreaker.
+	Pair *api.Pair `json:"pair,omitempty"`
 	// Recovering is set if this host is about to become the only voter.
 	Recovering bool `json:"recovering,omitempty"`
 	// Stopping is set from the moment at which this agent is told to end. It may wait for its turn for long.
@@ -122,6 +124,7 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 		s.NodeName = r.cluster.KubernetesNode()
 		s.Kubelet = r.ownKubelet.Get(ctx, kubeletPatience, r.kubelet)
 	}
+	s.Pair = r.parts.Features.Pair.Describe()
 	s.Gone = r.parts.Mastership.Gone()
 	_, s.Findings = r.parts.Readiness.Obstacles()
 	if f := r.boardFindings.Load(); f != nil {

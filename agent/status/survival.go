@@ -77,9 +77,9 @@ func (in observations) successorLacks(s api.Status) string {
 }
 
 // votersLack returns why the voters are not proven to have a majority without the master; "" = they are, or failover
-// is manual.
+// needs none.
 func (in observations) votersLack(s api.Status) string {
-	if s.Failover.Manual {
+	if s.Failover.Manual || s.Failover.Pair != nil {
 		return ""
 	}
 	left := 0

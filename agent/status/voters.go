@@ -23,6 +23,7 @@ func (in observations) voterCountProblems(out *problemList, s api.Status) {
 	case s.Master == nil && s.Failover.Possible: // the master gave its term back, and any number can agree on the next
 	case !q.HaveQuorum: // nothing can be added now
 	case q.Voters < 3 && s.ServicesOnly: // nothing has to fail over
+	case s.Failover.Pair != nil: // the tiebreaker stands in for a voter
 	case in.manualAccepted(q):
 		*out = append(*out, in.manualProblems(s, func(string) bool { return true })...)
 	case q.Voters < 3 && len(forgetful) > 0 && in.countEligibleVoters()+len(forgetful) >= 3:
@@ -52,8 +53,10 @@ func (in observations) fewVotersProblem(q api.Quorum) api.Problem {
 	}
 	code := api.CodeFewVoters
 	do := moreVoters
+	offer := "To fail over with two hosts: " + api.TiebreakerSteps + ". " + api.TiebreakerTerms
+	hasStandby := slices.ContainsFunc(in.answered(), func(node string) bool { return in.answers[node].Standby != nil })
 	if len(in.view.Servers) == 2 {
-		do += ". To stay with two hosts and manual failover, add `accept_manual_failover: true` to " + config.DefaultPath + ", then `sudo systemctl reload relevo`"
+		do = offer + ". Or " + do + ". To stay with manual failover, add `accept_manual_failover: true` to " + config.DefaultPath + ", then `sudo systemctl reload relevo`"
 	}
 	if in.countEligibleVoters() >= 3 {
 		code = api.CodeFewVotersWait
@@ -64,6 +67,9 @@ func (in observations) fewVotersProblem(q api.Quorum) api.Problem {
 		p.Case = api.CaseOff
 		p.Values.Other = boards(off).Node
 		p.Do = "switch " + strings.Join(off, " and ") + " on: there are enough hosts for three voters. Otherwise " + moreVoters
+		if hasStandby {
+			p.Do += ". " + offer
+		}
 	}
 	return *p
 }

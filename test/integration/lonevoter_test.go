@@ -58,12 +58,23 @@ func (c cutAtWhy) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// backAfterRecovery boots the lost master beside its successor, and leaves it without an answer for a while.
-func backAfterRecovery(w *testcluster.World, way string) (n1 *testcluster.Host, mend func()) {
-	n1, n2 := ofTwo(w)
+// supersede has n2 go on without n1, the only voter, and remove it if asked.
+func supersede(w *testcluster.World, remove bool) (n1, n2 *testcluster.Host) {
+	n1, n2 = ofTwo(w)
 	recoverable(n2)
 	recoverWithout(n2, "n1")
-	w.Until(time.Minute, "n2 serves", func() bool { return w.Master() == "n2" })
+	w.Until(time.Minute, "n2 serves", func() bool { return n2.State().Served == n2.Term() && n2.Phase() == lease.Master })
+	if remove {
+		if _, err := n2.Order(api.Order{Verb: api.VerbRemove, To: "n1"}); err != nil {
+			w.T.Fatal(err)
+		}
+	}
+	return n1, n2
+}
+
+// backAfterRecovery boots the lost and removed master beside its successor, and leaves it without an answer for a while.
+func backAfterRecovery(w *testcluster.World, way string) (n1 *testcluster.Host, mend func()) {
+	n1, n2 := supersede(w, true)
 	mend = withoutAnswer[way](w, n1, n2)
 	n1.Boot()
 	time.Sleep(2 * time.Minute)
@@ -89,26 +100,24 @@ func TestLoneVoterWaits(t *testing.T) {
 
 // backAsAStranger boots the lost master where it reaches its successor at the virtual IP alone, as if that were a new
 // board.
-func backAsAStranger(w *testcluster.World) (n1 *testcluster.Host) {
-	n1, n2 := ofTwo(w)
-	recoverable(n2)
-	recoverWithout(n2, "n1")
-	w.Until(time.Minute, "n2 serves", func() bool { return w.Master() == "n2" })
+func backAsAStranger(w *testcluster.World, removed bool) (n1 *testcluster.Host) {
+	n1, n2 := supersede(w, removed)
 	port := fmt.Sprint(":", n2.Config.Peer.Port)
 	l, err := w.Net.Listen("10.0.0.100" + port)
 	if err != nil {
 		w.T.Fatal(err)
 	}
 	defer l.Close()
-	go func() {
-		from, err := l.Accept()
-		if err != nil {
-			return
-		}
+	forward := func(from net.Conn) {
 		defer from.Close()
 		if to, err := w.Net.Dialer("10.0.0.100")(w.T.Context(), "tcp", n2.IP+port); err == nil {
 			go func() { defer to.Close(); _, _ = io.Copy(to, from) }()
 			_, _ = io.Copy(from, to)
+		}
+	}
+	go func() {
+		for from, err := l.Accept(); err == nil; from, err = l.Accept() {
+			go forward(from)
 		}
 	}()
 	n1.Config.Candidate.VIP = &config.VIP{Address: netip.MustParsePrefix("10.0.0.100/24"), Port: 6443}
@@ -120,8 +129,16 @@ func backAsAStranger(w *testcluster.World) (n1 *testcluster.Host) {
 
 func TestRemovalAtVirtualIP(t *testing.T) {
 	testcluster.Run(t, "n1 n2", func(t *testing.T, w *testcluster.World) {
-		if n1 := backAsAStranger(w); removalTold(n1) == "" {
+		if n1 := backAsAStranger(w, true); removalTold(n1) == "" {
 			t.Error("n1 does not say that it was removed")
+		}
+	})
+}
+
+func TestSuccessorAtVirtualIP(t *testing.T) {
+	testcluster.Run(t, "n1 n2", func(t *testing.T, w *testcluster.World) {
+		if n1 := backAsAStranger(w, false); n1.Serving() {
+			t.Error("n1 serves beside its successor")
 		}
 	})
 }

@@ -155,7 +155,7 @@ func TestVirtualIPNegativeControls(t *testing.T) {
 	defer membership.SwitchOff("")
 	testcluster.RunSerial(t, "n1 n2", func(t *testing.T, w *testcluster.World) {
 		w.MayOverlap = true
-		if n1 := backAsAStranger(w); !n1.Serving() || !w.Host("n2").Serving() {
+		if n1 := backAsAStranger(w, false); !n1.Serving() || !w.Host("n2").Serving() {
 			t.Error("there are no two masters")
 		}
 	})
@@ -211,4 +211,16 @@ func TestPodsNegativeControls(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestPairNegativeControls: a master that is paused without its standby's knowledge serves beside it.
+func TestPairNegativeControls(t *testing.T) {
+	cluster.SwitchOff("pair guard")
+	defer cluster.SwitchOff("")
+	testcluster.RunSerial(t, "n1 n2", func(t *testing.T, w *testcluster.World) {
+		w.MayOverlap = true
+		if !pauseBehindPulledCable(w) {
+			t.Error("there are no two masters")
+		}
+	})
 }

@@ -222,7 +222,7 @@ func (f foundersImage) putBack(t *testing.T, w *testcluster.World) {
 	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(time.Second) {
 		select {
 		case err := <-n1.Done:
-			if err == nil || !strings.Contains(err.Error(), "older than what this host has promised") {
+			if err == nil || !strings.Contains(err.Error(), "lets the others renew the vote") {
 				t.Fatalf("the agent of n1 ended with %v", err)
 			}
 			n1.Done = nil

@@ -17,8 +17,7 @@ import (
 	"relevo.dev/relevo/test/testcluster"
 )
 
-// recoverWithout has a person say on h that hosts are lost for good. The agent ends, and is started again as
-// by systemd.
+// recoverWithout has a person say on h that hosts are lost for good.
 func recoverWithout(h *testcluster.Host, lost string) {
 	h.World.T.Helper()
 	h.World.Tell("%s is to go on without %s", h.Name, lost)
@@ -27,12 +26,6 @@ func recoverWithout(h *testcluster.Host, lost string) {
 		h.World.T.Fatal(err)
 	}
 	h.World.Tell("%s", d.Text)
-	if err := <-h.Done; err != nil {
-		h.World.T.Fatalf("the agent of %s ended with: %v", h.Name, err)
-	}
-	h.Done <- nil
-	h.Shutdown()
-	h.Boot()
 }
 
 // recoverable waits until h may go on alone, and returns the plan.
@@ -50,7 +43,7 @@ func recoverable(h *testcluster.Host) (p api.Plan) {
 }
 
 // TestRecoverTwo: of two boards the one that votes, the master, is lost for good. A person has the other
-// go on. Then the old one is switched on after all: it stops before it serves, and says why.
+// go on. Then the old one is switched on after all: it does not serve, and becomes the standby.
 func TestRecoverTwo(t *testing.T) {
 	testcluster.Run(t, "n1 n2", func(t *testing.T, w *testcluster.World) {
 		n1, n2 := w.Host("n1"), w.Host("n2")
@@ -77,22 +70,20 @@ func TestRecoverTwo(t *testing.T) {
 			t.Errorf("n2 serves %v, without %d", got, rev)
 		}
 		s := n2.State()
-		if h := s.History[len(s.History)-1]; h.Holder != "n2" || h.Previous != "n1" || !strings.Contains(h.Reason, "lost for good") || h.By != "ann@n2" {
+		if h := s.History[len(s.History)-1]; h.Holder != "n2" || h.Previous != "n1" || !strings.Contains(h.Reason, "stayed off") || h.By != "ann@n2" {
 			t.Errorf("the history: %+v", h)
 		}
 
+		n1.OldCard = true // it restarts its agent
 		n1.Boot()
 		w.Isolate(n1, true) // the switch boots more slowly than the board
 		time.Sleep(4 * time.Second)
 		w.Isolate(n1, false)
-		w.Until(time.Minute, "n1 says that it was removed", func() bool { return removalTold(n1) != "" })
+		w.Until(2*time.Minute, "n1 is a standby", func() bool { return n1.CopyRevision() >= n2.Data().Last() && n1.Phase() == lease.Standby })
 		time.Sleep(5 * time.Minute)
 		if w.Master() != "n2" || n2.Term() != s.Term {
 			t.Errorf("the master is %q in term %d", w.Master(), n2.Term())
 		}
-		n1.Shutdown()
-		n1.JoinAndBoot(w.Token("n2", api.TokenSpec{}), "n2")
-		w.Until(2*time.Minute, "n1 is a standby", func() bool { return n1.CopyRevision() >= n2.Data().Last() && n1.Phase() == lease.Standby })
 	})
 }
 
@@ -126,7 +117,7 @@ func TestRecoverOlderCopy(t *testing.T) {
 	})
 }
 
-// TestRecoverWrongly: only a cable was out, and two people were wrong: one had n2 go on without n1, the
+// TestRecoverWrongly: only a cable was out, and two people were wrong: one had n2 go on without n1 and remove it, the
 // other removed n2 on n1. There are two masters until the cable is back. Then the one with the older term
 // ends within seconds, and the other is not disturbed.
 func TestRecoverWrongly(t *testing.T) {
@@ -141,8 +132,10 @@ func TestRecoverWrongly(t *testing.T) {
 		w.MayOverlap = true
 		recoverWithout(n2, "n1")
 		w.Until(time.Minute, "both serve", func() bool { return n1.Serving() && n2.Phase() == lease.Master })
-		if _, err := n1.Order(api.Order{Verb: api.VerbRemove, To: "n2"}); err != nil {
-			t.Fatal(err)
+		for h, other := range map[*testcluster.Host]string{n1: "n2", n2: "n1"} {
+			if _, err := h.Order(api.Order{Verb: api.VerbRemove, To: other}); err != nil {
+				t.Fatal(err)
+			}
 		}
 		time.Sleep(time.Minute)
 		for _, x := range []struct {

@@ -28,7 +28,7 @@ const module = "relevo.dev/relevo/"
 var layers = strings.Fields(`avahi systemd health agent/util agent/lease agent/api
 	agent/kube/kubeconfig agent/controlplane/flags agent/controlplane/kubeadm
 	agent/config agent/kube agent/cluster agent/controlplane/kubeadm/endpoint agent/controlplane agent/replica agent/events agent/host
-	agent/failover/fence agent/failover/resident agent/failover/diskwatch agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/grace agent/failover/losses agent/failover/pods
+	agent/failover/fence agent/failover/resident agent/failover/diskwatch agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/grace agent/failover/losses agent/failover/pair agent/failover/pods
 	agent/membership agent/services agent/status agent/setup agent/ops agent cmd/relevo/cli
 	agent/addons/masterloop agent/addons/cloudy agent/addons/localtraffic agent/addons/domains agent/addons/backup agent/addons/maintenance/jobs
 	agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/hostfence agent/addons/volumes/volumes agent/addons/volumes/hostpaths agent/addons/volumes/apps agent/addons/volumes/workloads
@@ -44,6 +44,7 @@ var upward = map[string]string{
 	"agent/addons/web: api.NewRemoteClient":                    "the page brings the connection of a session",
 	"agent/failover/switchover: host.Shutdowns":                "logind waits until the hand-over returns",
 	"agent/failover/mastership: takeover.Takeover":             "a promotion that takes too long asks whether another host could take over",
+	"agent/failover/pair: cluster.Update":                      "its state machines share the lock under which cluster holds changes back",
 	"agent/addons: backup.Config":                              "a restore has the data of applications held first",
 	"agent/addons: switchover.CheckTargetWith":                 "a switchover waits for the routes of the standby's ingress",
 	"agent/addons/maintenance/update/steps: storage.AwaitCopy": "a root step reads the state of its copy through its agent",
@@ -54,7 +55,7 @@ var upward = map[string]string{
 
 // components lists the packages with state that others share. A library that one of them owns may call its owner back.
 var components = strings.Fields(`agent/api agent/api/server agent/cluster agent/cluster/peer agent/cluster/rpc agent/events agent/host agent/host/takeover
-	agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/grace agent/failover/losses agent/failover/pods
+	agent/failover/readiness agent/failover/drain agent/failover/mastership agent/failover/switchover agent/failover/synchronous agent/failover/reconnect agent/failover/grace agent/failover/losses agent/failover/pair agent/failover/pods
 	agent/membership agent/membership/trust agent/membership/rolling agent/services agent/addons/domains agent/addons/backup agent/addons/maintenance/jobs agent/addons/volumes/storage agent/addons/volumes/volumelease agent/addons/volumes/hostfence agent/addons/volumes/volumes agent/addons/volumes/apps agent/addons/volumes/workloads agent/addons/maintenance/deploy agent/addons/maintenance/update agent/addons/maintenance/poweroff agent/addons/maintenance/renumber agent/status agent/addons/notify agent/ops`)
 
 func layer(pkg string) int {

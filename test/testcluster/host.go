@@ -305,7 +305,7 @@ func (h *Host) fakes(hc host.Config) (*host.Host, error) {
 		ControlPlane: (*testPlane)(h), Data: (*testData)(h), API: (*testAPI)(h), LeaseFile: (*testLeaseFile)(h), LeaseWatch: (*testWatch)(h),
 		Address: testAddress{h}, Follower: &testFollower{h, hc, make(chan struct{}, 1)}, Source: &testSource{h: h, hc: hc}, Copy: &testCopy{h, hc}, Kubernetes: h.World.Kubernetes, Rehearser: testRehearsal{h},
 		Kept: (*testKept)(h), Gate: (*Gate)(h), KernelFence: (*Fence)(h), Clients: (*testClients)(h), RefuseConnections: h.World.refuse,
-		Prepare: func(context.Context) error { return nil },
+		Prepare: func(context.Context) error { return nil }, OpenTiebreaker: h.openTiebreaker,
 		UnitFiles: func(context.Context) []peer.UnitFiles {
 			return []peer.UnitFiles{{Unit: "kine.service", Program: "/usr/local/bin/kine"}}
 		},

@@ -43,11 +43,17 @@ func (k *testKept) FindOldDatastores(_ context.Context, term uint64, master bool
 	}
 	for _, old := range append(slices.Clip(k.aside), k.OwnData) {
 		if i := slices.IndexFunc(old.Rows, func(rev uint64) bool { return !HasRow(present.Rows, rev) }); i > 0 {
-			f.Kept = append(f.Kept, lost.Kept{Term: min(term, max(1, old.Term)+1), Common: int64(old.Rows[i-1]), Head: int64(old.Last()), Rewound: old.Term == term,
+			f.Kept = append(f.Kept, lost.Kept{Term: firstTermAfter(max(1, old.Term), term), Common: int64(old.Rows[i-1]), Head: int64(old.Last()), Rewound: old.Term == term,
 				UnderWay: old.Answered != 0 && old.Answered <= old.Rows[i-1]})
 		}
 	}
 	return f, nil
+}
+
+// firstTermAfter returns the term that followed old, up to the present one. A recovery skips terms.
+func firstTermAfter(old, present uint64) uint64 {
+	const recoveryJump = 1000
+	return min(present, old+max(1, (present-min(old, present))/recoveryJump*recoveryJump))
 }
 
 // Count counts no row if the lost ones are all Leases.

@@ -23,6 +23,7 @@ import (
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/pods"
+	"relevo.dev/relevo/agent/host/vip"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/test/memnet"
 	"relevo.dev/relevo/test/scratch"
@@ -50,6 +51,7 @@ type World struct {
 	NewAddons func(*Host) Addons
 
 	Mu         sync.Mutex
+	arp        testARP
 	serving    *Host           // its control plane runs
 	Overlaps   int             // how often a control plane started while another ran
 	MayOverlap bool            // that is no failure: there are two clusters, or a protection is switched off
@@ -69,6 +71,7 @@ func RunSerial(t *testing.T, names string, f func(t *testing.T, w *World)) {
 	dir := scratch.InMemory(t) // the agents sync thousands of files
 	synctest.Test(t, func(t *testing.T) {
 		w := &World{T: t, Net: memnet.New(), Started: time.Now(), Machine: filepath.Join(dir, "machine"), Log: &tail{}, Services: newFakeKube(), Kubernetes: &testKubernetes{lost: map[string]bool{}}}
+		w.arp = testARP{unplugged: map[*Host]bool{}, heard: map[*Host]vip.Overheard{}}
 		if err := os.Mkdir(w.Machine, 0o755); err != nil {
 			t.Fatal(err)
 		}

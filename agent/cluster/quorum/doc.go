@@ -22,7 +22,7 @@
 //	confirm.go                       the proof that this node still is the arbiter (S2, S3)
 //	pledge.go                        what a voter has to know before it gives a pledge (S10)
 //	plan.go                          which members should vote
-//	recover.go                       the way out after the loss of a majority
+//	recover.go                       the way out after the loss of a majority, or of the master of a pair
 //	restore.go                       a new cluster state from a backup
 //	confirmers.go                    how the standbys that confirm writes are stored
 //

@@ -42,7 +42,7 @@ const (
 	maxVoters = 5
 	// stableForVote is the time that a member must have been alive to get a vote.
 	stableForVote = 5 * time.Second
-	// ReplaceAfter is the time after which a voter that is away loses its vote to a member in reserve. A reboot takes
+	// ReplaceAfter is the time after which a voter that is away loses its vote. A reboot takes
 	// less, even with a file system to check and packages to upgrade, and each change of the voters is written to every
 	// SD card. A much longer time would be wrong too: while one of three voters is away, the loss of another stops the
 	// cluster.
@@ -57,9 +57,10 @@ const (
 //
 //   - There are 1, 3 or 5 voters: the largest odd number of members that may vote and are there.
 //   - A voter loses its vote if it left, if it does not want to vote any more, or if it has been away for
-//     ReplaceAfter, or its disk has failed, and a member in reserve takes its place.
-//     The number stays the same: the cluster never
-//     gets smaller because boards are off. A voter that comes back is in reserve itself.
+//     ReplaceAfter, or its disk has failed, and a member in reserve takes its place. A voter that comes back is in
+//     reserve itself.
+//   - Without a reserve the quorum shrinks, from five to three or from three to one. Otherwise the master would depend
+//     on every voter that is left. It does not shrink while the holder is away, because a standby may yet follow that.
 //   - New voters are taken from the non-candidates first, because those do not carry the control plane.
 //     The holder comes last.
 //   - No voter gives way to a better one. A candidate has no more work with its vote than without, since it
@@ -179,6 +180,22 @@ func Plan(servers []Server, members []Peer, left []string, holder string) []Step
 			why = "the disk of " + toReplace + " has failed"
 		}
 		steps = append(steps, Step{AddVoter, reserve[0].Node, why}, Step{Demote, toReplace, why})
+	}
+	_, holderIsAlive := aliveByName[holder]
+	isLongAway := func(p Peer) bool { return p.Node == toReplace && p.StableFor >= ReplaceAfter }
+	if len(steps) == 0 && slices.ContainsFunc(away, isLongAway) && !expectsVoter && (holderIsAlive || holder == "") {
+		return shrink(staying, toReplace, aliveByName, holder)
+	}
+	return steps
+}
+
+// shrink takes the vote of a voter that is away, and another one if the rest would be an even number that is all there.
+func shrink(voters []string, absent string, alive map[string]Peer, holder string) []Step {
+	why := fmt.Sprintf("%s has been away for %.0f minutes, and there is no reserve", absent, ReplaceAfter.Minutes())
+	steps := []Step{{Demote, absent, why}}
+	rest := slices.DeleteFunc(slices.Clone(voters), func(node string) bool { return node == absent })
+	if spare := voterToDemote(rest, alive, holder); spare != "" && len(rest)%2 == 0 {
+		steps = append(steps, Step{Demote, spare, describeVoterCount(len(rest), len(rest)-1)})
 	}
 	return steps
 }

@@ -29,7 +29,10 @@ type Config struct {
 	Unproven bool
 	Stream   raft.StreamLayer // Dial gets a node's name; Open takes it over and closes it in any case
 	TTL      time.Duration    // lease TTL, 3 s to 60 s; 0 = DefaultTTL
-	Log      *slog.Logger
+	// Guard is called before a command or, with the zero Command, a change of the servers goes to raft. done is called
+	// once the outcome is known. nil = nothing guards them.
+	Guard func(ctx context.Context, c Command) (done func(), err error)
+	Log   *slog.Logger
 
 	// For tests and measurements.
 	times   timings
@@ -280,11 +283,23 @@ func (q *Quorum) notLeader() error {
 	return &NotLeader{Leader: leader}
 }
 
+// submit gives raft an entry by calling enqueue, once [Config.Guard] has let c pass, and waits like [Quorum.wait].
+func (q *Quorum) submit(ctx context.Context, what string, c Command, enqueue func() raft.Future) error {
+	if q.cfg.Guard == nil {
+		return q.wait(ctx, what, enqueue(), func() {})
+	}
+	done, err := q.cfg.Guard(ctx, c)
+	if err != nil {
+		return fmt.Errorf("%s: %w: %w", what, ErrNotTaken, err)
+	}
+	return q.wait(ctx, what, enqueue(), done)
+}
+
 // wait waits for a future of raft, and explains its error; what describes the operation. If ctx ends first, the outcome
-// is unknown.
-func (q *Quorum) wait(ctx context.Context, what string, f raft.Future) error {
+// is unknown. ended is called once raft has answered, which may be later.
+func (q *Quorum) wait(ctx context.Context, what string, f raft.Future, ended func()) error {
 	done := make(chan error, 1)
-	if !q.spawn(func() { done <- q.awaitFuture(f) }) {
+	if !q.spawn(func() { defer ended(); done <- q.awaitFuture(f) }) {
 		return fmt.Errorf("%s: %w", what, ErrClosed)
 	}
 	select {
@@ -332,8 +347,12 @@ func (q *Quorum) Apply(ctx context.Context, c Command) error {
 	if err != nil {
 		return err
 	}
-	f := q.raft.Apply(raw, q.enqueueTimeout(ctx))
-	if err := q.wait(ctx, what, f); err != nil {
+	var f raft.ApplyFuture
+	err = q.submit(ctx, what, c, func() raft.Future {
+		f = q.raft.Apply(raw, q.enqueueTimeout(ctx))
+		return f
+	})
+	if err != nil {
 		return err
 	}
 	if err, ok := f.Response().(error); ok && err != nil {
@@ -363,9 +382,13 @@ func (q *Quorum) AddVoter(ctx context.Context, node string) error {
 
 // Demote takes node's vote away; it continues to get the state.
 func (q *Quorum) Demote(ctx context.Context, node string) error {
-	return q.changeServers(ctx, "taking the vote of "+node, node, func(s raft.Server, t time.Duration) raft.Future {
+	err := q.changeServers(ctx, "taking the vote of "+node, node, func(s raft.Server, t time.Duration) raft.Future {
 		return q.raft.DemoteVoter(s.ID, 0, t)
 	})
+	if err == nil && node == q.cfg.Node {
+		q.hurryElection()
+	}
+	return err
 }
 
 // Remove removes node from the servers.
@@ -399,7 +422,7 @@ func (q *Quorum) changeServers(ctx context.Context, what, node string, submit fu
 	if !q.IsLeader() {
 		return fmt.Errorf("%s: %w", what, q.notLeader())
 	}
-	if err := q.wait(ctx, what, submit(q.voterEntry(node), q.enqueueTimeout(ctx))); err != nil {
+	if err := q.submit(ctx, what, Command{}, func() raft.Future { return submit(q.voterEntry(node), q.enqueueTimeout(ctx)) }); err != nil {
 		return err
 	}
 	q.log.Info("servers changed", "what", what, "node", node)

@@ -1,8 +1,12 @@
 package quorum
 
 import (
+	"bytes"
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,16 +17,29 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// Recovery makes this node the only voter of a cluster whose other voters are lost for good. The
-// voters cannot agree on that any more, so an operator has to vouch for it.
+// Recovery makes this node the only voter of a cluster whose other voters are lost. The voters cannot agree on that any
+// more, so an operator or the tiebreaker has to vouch for it.
 type Recovery struct {
-	Lost []string // voters to remove: they are off, and never come back with their present state
+	Lost []string // voters that are off
+	// MayReturn keeps them as members. That is for a single voter, which asks the others before it serves again. Several
+	// could elect an arbiter among themselves, so they are removed.
+	MayReturn bool
+	// Overrules makes the counters jump twice as far, past those of a lost host that may have taken over.
+	Overrules bool
+	// Takeover is the change that a standby makes by the tiebreaker; nil = an operator asks.
+	Takeover *Takeover
 	// Machine identifies this node's hardware, which holds the next term; 0 = this node is not to be
 	// the master, and the holder stays as it is.
 	Machine uint64
 	TTL     time.Duration // length of its lease
 	By, Why string
 	At      time.Time
+}
+
+// Takeover describes a [Recovery] by a standby that had a bond with the master.
+type Takeover struct {
+	Fenced bool // a fence device confirmed that the master is off
+	Notes  []string
 }
 
 // A recovery makes these counters jump ahead. This node knows neither what the lost voters agreed on without it, nor
@@ -41,14 +58,25 @@ const (
 	recoveryIndexJump = 1 << 32
 )
 
-// afterRecovery returns the state after a recovery on node: the lost voters are removed, the counters jump ahead, and
+// jumps returns by how many jumps the counters advance.
+func (r Recovery) jumps() uint64 {
+	if r.Overrules {
+		return 2
+	}
+	return 1
+}
+
+// afterRecovery returns the state after a recovery on node: the lost voters are removed unless they may return, the counters jump ahead, and
 // node holds the new term unless r.Machine is 0.
 func (s State) afterRecovery(node string, r Recovery) (State, error) {
 	if len(r.Lost) == 0 || slices.Contains(r.Lost, node) {
 		return s, fmt.Errorf("the lost voters must be named, and %s cannot be one of them", node)
 	}
-	s.Trust.Version += recoveryTrustJump
+	s.Trust.Version += r.jumps() * recoveryTrustJump
 	for _, n := range r.Lost {
+		if r.MayReturn {
+			break
+		}
 		_, isMember := s.Trust.Member(n)
 		if !isMember && slices.ContainsFunc(s.Trust.Removed, func(x Removed) bool { return x.Node == n }) {
 			return s, fmt.Errorf("%s was removed already", n)
@@ -60,9 +88,12 @@ func (s State) afterRecovery(node string, r Recovery) (State, error) {
 			return s, err
 		}
 	}
+	if r.Takeover != nil {
+		return s.afterTakeover(node, r)
+	}
 	inSync, _ := s.Synced() // the lost voters may have agreed on other confirmers
 	s.InSync = slices.DeleteFunc(inSync, func(n string) bool { return slices.Contains(r.Lost, n) })
-	s.Term += recoveryTermJump
+	s.Term += r.jumps() * recoveryTermJump
 	if r.Machine == 0 {
 		return s, s.check()
 	}
@@ -89,6 +120,19 @@ func (s State) afterRecovery(node string, r Recovery) (State, error) {
 	return s, s.check()
 }
 
+// afterTakeover is an automatic failover to node. The bond has kept the confirmers valid.
+func (s State) afterTakeover(node string, r Recovery) (State, error) {
+	inSync, confirmers := s.Synced()
+	tenure := s.Tenure()
+	tenure.TTL = 0 // a single voter gives no pledges, so the new holder need not wait for any
+	s.InSync = InSync(s.Term, inSync, confirmers, tenure).Nodes
+	s.Term += recoveryTermJump - 1
+	const automatic = true
+	grant := Grant(s.Term+1, node, r.Machine, r.TTL, r.Why, automatic, r.Takeover.Fenced, "", r.Takeover.Notes)
+	grant.At = r.At
+	return s.apply(grant)
+}
+
 // LastKnownState returns the state that a node knew when it last took part in the vote in cfg.Dir, or the
 // zero State if it never did. Nobody else may use cfg.Dir meanwhile.
 func LastKnownState(cfg Config) (state State, err error) {
@@ -103,41 +147,82 @@ func LastKnownState(cfg Config) (state State, err error) {
 	return state, errors.Join(err, store.Close())
 }
 
-// Recover carries out a recovery in cfg.Dir. Nobody else may use the directory meanwhile.
-// Everything is in one snapshot, which is put in place by a rename: a power cut leaves either the
-// old or the new state.
-func Recover(cfg Config, r Recovery) (state State, err error) {
-	fail := func(err error) (State, error) {
-		return State{}, fmt.Errorf("making %s the only voter: %w", cfg.Node, err)
+// Recover makes this node the only voter, with all that it has received. The other servers that stay members lose their
+// votes. Raft takes the result like a leader's snapshot, so a power cut leaves either the old or the new state.
+func (q *Quorum) Recover(ctx context.Context, r Recovery) error {
+	if err := q.recover(ctx, r); err != nil {
+		return fmt.Errorf("making %s the only voter: %w", q.cfg.Node, err)
 	}
-	if !cfg.Voter {
-		return fail(errors.New("it may not vote: set voter: true"))
+	return nil
+}
+
+func (q *Quorum) recover(ctx context.Context, r Recovery) error {
+	previous, lastIndex, err := q.store.latestState(q.cfg.Cluster)
+	switch {
+	case err != nil:
+		return err
+	case !q.cfg.Voter:
+		return errors.New("it may not vote: set voter: true")
+	case lastIndex == 0:
+		return errors.New("it never received the state of the cluster")
 	}
-	var fatalErr error
-	store, err := openStore(cfg.Dir, cfg.Node, cfg.Cluster, func(err error) { fatalErr = err }, newLogger(cfg.Log))
+	state, err := previous.afterRecovery(q.cfg.Node, r)
 	if err != nil {
-		return fail(err)
+		return err
 	}
-	defer func() { err = errors.Join(err, store.Close()) }()
-	previous, lastIndex, err := store.latestState(cfg.Cluster)
+	raw, err := json.Marshal(snapshot{V: commandVersion, State: state})
 	if err != nil {
-		return fail(err)
+		return err
 	}
-	if lastIndex == 0 {
-		return fail(errors.New("it never received the state of the cluster"))
+	servers := raft.Configuration{Servers: []raft.Server{q.voterEntry(q.cfg.Node)}}
+	for _, s := range q.raft.GetConfiguration().Configuration().Servers {
+		if node := string(s.ID); node != q.cfg.Node && (r.MayReturn || !slices.Contains(r.Lost, node)) {
+			s.Suffrage = raft.Nonvoter
+			servers.Servers = append(servers.Servers, s)
+		}
 	}
-	if state, err = previous.afterRecovery(cfg.Node, r); err != nil {
-		return fail(err)
+	term := q.raft.CurrentTerm() + 1
+	index := lastIndex + r.jumps()*recoveryIndexJump
+	err = q.callOwnRaft(ctx, bytes.NewReader(raw), &raft.InstallSnapshotRequest{
+		ProtocolVersion:    raft.ProtocolVersionMax,
+		SnapshotVersion:    raft.SnapshotVersionMax,
+		Term:               term,
+		LastLogIndex:       index,
+		LastLogTerm:        term,
+		Configuration:      raft.EncodeConfiguration(servers),
+		ConfigurationIndex: index,
+		Size:               int64(len(raw)),
+	})
+	if err != nil {
+		return err
 	}
-	term, err := store.stable.GetUint64([]byte(keyTerm)) // no entry of the log has a newer raft term
-	if err = errors.Join(err, fatalErr); err != nil {
-		return fail(err)
+	if q.raft.LastIndex() < index {
+		return errors.New("an arbiter has appeared meanwhile")
 	}
-	if err := store.saveAsOnlyVoter(cfg.Node, state, lastIndex+recoveryIndexJump, max(term, 1)); err != nil {
-		return fail(err)
+	q.Prove()
+	return q.callOwnRaft(ctx, nil, q.timeoutNowRequest())
+}
+
+// callOwnRaft gives raft a call as if another server had sent it. Once raft has taken it, only Close ends the wait: the
+// caller has to know the outcome.
+func (q *Quorum) callOwnRaft(ctx context.Context, body io.Reader, request any) error {
+	answer := make(chan raft.RPCResponse, 1)
+	select {
+	case q.transport.calls <- raft.RPC{Command: request, Reader: body, RespChan: answer}:
+	case <-ctx.Done():
+		return context.Cause(ctx)
 	}
-	// From here on the recovery is done. The old log is removed now, or at the next start.
-	return state, store.logs.DeleteRange(0, lastIndex)
+	select {
+	case a := <-answer:
+		return a.Error
+	case <-q.closing:
+		return ErrClosed
+	}
+}
+
+// RecoveredSince reports whether w is of a history that a recovery has begun after earlier.
+func (w Watermark) RecoveredSince(earlier Watermark) bool {
+	return w.Index > earlier.Index+recoveryIndexJump/2
 }
 
 // saveAsOnlyVoter stores a snapshot of state, at the given raft index and term, with node as the only server.

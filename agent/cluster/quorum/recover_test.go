@@ -41,15 +41,15 @@ func TestRecover(t *testing.T) {
 			c.apply(rest, grant(term, "n3"))
 		}
 		c.await("n4 has it", func() bool { return c.nodes["n4"].State().Term == 8 })
-		for _, n := range []string{"n2", "n3", "n1"} {
-			c.kill(n)
-		}
+		c.kill("n2")
+		c.kill("n3")
 		r := lostN2
 		r.Lost = []string{"n2", "n3"}
-		s, err := Recover(c.config("n1", false), r)
-		if err != nil {
+		n1 := c.nodes["n1"]
+		if err := n1.Recover(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
+		s := n1.State()
 		const term = 1 + recoveryTermJump
 		if s.Term != term || s.Holder != "n1" || s.Machine != 7 || s.Released || s.Pause.Phase != Paused || s.Pause.By != "bob" || len(s.Trust.Members) != 2 || len(s.Trust.Removed) != 2 {
 			t.Errorf("recovered: %+v", s)
@@ -57,15 +57,14 @@ func TestRecover(t *testing.T) {
 		if h := s.History; len(h) != 2 || h[1].Previous != "n2" || !h[1].Fenced || h[1].By != "ann@n1" || !strings.Contains(h[1].Reason, "burnt down") {
 			t.Errorf("the history: %+v", h)
 		}
-		n1 := c.start("n1", false)
 		c.await("n1 leads alone", n1.IsLeader)
-		if servers, err := n1.Servers(); err != nil || !slices.Equal(servers, []Server{{"n1", true}}) {
+		if servers, err := n1.Servers(); err != nil || !slices.Equal(servers, []Server{{"n1", true}, {"n4", false}}) {
 			t.Errorf("servers: %+v, %v", servers, err)
 		}
 		c.apply(n1, SetPause(false, true, "ann", ""))
 		for _, n := range []string{"n4", "n2"} {
+			c.net.cut(false, []string{"n1"}, []string{n})
 			if n == "n2" {
-				c.net.cut(false, []string{"n1"}, []string{n})
 				c.start(n, false)
 			}
 			if err := n1.AddNonvoter(t.Context(), n); err != nil {
@@ -79,6 +78,19 @@ func TestRecover(t *testing.T) {
 		}
 		c.stopAll()
 	})
+}
+
+// recoverIn starts n1 alone on a directory, and has it recover.
+func recoverIn(t *testing.T, dir string, voter bool, r Recovery) (err error) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := newCluster(t).config("n1", false)
+		cfg.Dir, cfg.Voter = dir, voter
+		var q *Quorum
+		if q, err = Open(cfg); err == nil {
+			err = errors.Join(q.Recover(t.Context(), r), q.Close())
+		}
+	})
+	return err
 }
 
 // TestRecoverPowerCut: after a power cut at any moment of the recovery, this node has either the
@@ -103,10 +115,7 @@ func TestRecoverPowerCut(t *testing.T) {
 		}
 		return to
 	}
-	redo := func(in string) error {
-		_, err := Recover(Config{Node: "n1", Cluster: "home", Dir: in, Voter: true, Log: quiet()}, lostN2)
-		return err
-	}
+	redo := func(in string) error { return recoverIn(t, in, true, lostN2) }
 	term := func(in string) uint64 {
 		t.Helper()
 		st := reopen(t, in)
@@ -161,7 +170,7 @@ func TestRecoverRefuses(t *testing.T) {
 		"no vote":    {false, []string{"n2"}, "set voter: true"},
 		"never told": {true, []string{"n2"}, "never received"},
 	} {
-		_, err := Recover(Config{Node: "n1", Cluster: "home", Dir: t.TempDir(), Voter: x.voter, Log: quiet()}, Recovery{Lost: x.lost})
+		err := recoverIn(t, t.TempDir(), x.voter, Recovery{Lost: x.lost})
 		if err == nil || !strings.Contains(err.Error(), x.says) {
 			t.Errorf("%s: %v", what, err)
 		}

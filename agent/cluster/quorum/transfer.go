@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -34,7 +35,7 @@ func (q *Quorum) TransferTo(ctx context.Context, node string) error {
 		return fmt.Errorf("%s: it cannot be reached, or did not take over when it was asked within the last %v", what, q.times.transferCooldown)
 	}
 	s := q.voterEntry(node)
-	return q.wait(ctx, what, &transferFuture{q.raft.LeadershipTransferToServer(s.ID, s.Address), q, node})
+	return q.wait(ctx, what, &transferFuture{q.raft.LeadershipTransferToServer(s.ID, s.Address), q, node}, func() {})
 }
 
 // GiveVoteTo makes node the only voter in the place of this node. If it is interrupted, both nodes vote until [Plan]
@@ -46,18 +47,26 @@ func (q *Quorum) GiveVoteTo(ctx context.Context, node string) error {
 	if err := q.AddVoter(ctx, node); err != nil {
 		return err
 	}
-	if err := q.Demote(ctx, q.cfg.Node); err != nil {
-		return err
+	return q.Demote(ctx, q.cfg.Node)
+}
+
+// hurryElection makes a voter stand for election at once, after this node has given up its vote as the leader. Otherwise
+// the voters would notice only after a timeout that there is no leader, and that time would come out of the lease.
+func (q *Quorum) hurryElection() {
+	servers, _ := q.Servers() // none, if raft has stopped
+	i := slices.IndexFunc(servers, func(s Server) bool { return s.Voter })
+	if i < 0 {
+		return
 	}
-	// Make the new voter stand for election at once. Otherwise it would notice only after a timeout that there is no
-	// leader, and that time would come out of its lease.
-	s := q.voterEntry(node)
+	s := q.voterEntry(servers[i].Node)
+	if err := q.transport.TimeoutNow(s.ID, s.Address, q.timeoutNowRequest(), &raft.TimeoutNowResponse{}); err != nil {
+		q.log.Info("the voters elect an arbiter a moment later", "node", s.ID, "err", err)
+	}
+}
+
+func (q *Quorum) timeoutNowRequest() *raft.TimeoutNowRequest {
 	self := []byte(q.cfg.Node)
-	request := &raft.TimeoutNowRequest{ProtocolVersion: raft.ProtocolVersionMax, ID: self, Addr: self}
-	if err := q.transport.TimeoutNow(s.ID, s.Address, request, &raft.TimeoutNowResponse{}); err != nil {
-		q.log.Info("the new voter elects itself a moment later", "node", node, "err", err)
-	}
-	return nil
+	return &raft.TimeoutNowRequest{ProtocolVersion: raft.ProtocolVersionMax, ID: self, Addr: self}
 }
 
 // MayTransferTo reports whether node can be asked to become the arbiter: it answers heartbeats, and no transfer to it
@@ -107,7 +116,7 @@ func (q *Quorum) handOverLeadership() {
 		if s.Voter && s.Node != q.cfg.Node {
 			ctx, cancel := context.WithTimeout(context.Background(), q.times.detection)
 			defer cancel()
-			if err := q.wait(ctx, "handing on the arbiter's duty", q.raft.LeadershipTransfer()); err != nil {
+			if err := q.wait(ctx, "handing on the arbiter's duty", q.raft.LeadershipTransfer(), func() {}); err != nil {
 				q.log.Debug("stopping as arbiter without a successor", "err", err)
 			}
 			return

@@ -96,7 +96,7 @@ func TestNotTaken(t *testing.T) {
 		n1 := c.form(1, 0)
 		defer c.stopAll()
 		for err, want := range map[error]bool{raft.ErrEnqueueTimeout: true, raft.ErrLeadershipLost: false} {
-			if got := n1.wait(t.Context(), "agreeing", failure{err}); errors.Is(got, ErrNotTaken) != want {
+			if got := n1.wait(t.Context(), "agreeing", failure{err}, func() {}); errors.Is(got, ErrNotTaken) != want {
 				t.Errorf("%v", got)
 			}
 		}

@@ -29,8 +29,15 @@ func needsReport(database lost.Kept, history []quorum.Change, ungatedTerm uint64
 	case history[i].Holder == history[i].Previous: // the arbiter only assumes that such a holder still has what it wrote
 		return !neverAcknowledged || history[i].By != ""
 	}
-	followsUngatedTerm := database.Term == ungatedTerm+1
+	// A takeover by the tiebreaker skips terms.
+	followsUngatedTerm := database.Term == ungatedTerm+1 || (i > 0 && history[i-1].Term == ungatedTerm)
 	return followsUngatedTerm || !history[i].KeptLastingWrites()
+}
+
+// tookOverFrom reports whether a term has followed an earlier one without an operator.
+func tookOverFrom(history []quorum.Change, term, earlier uint64) bool {
+	i := slices.IndexFunc(history, func(change quorum.Change) bool { return change.Term == term })
+	return i > 0 && history[i-1].Term == earlier && history[i].Automatic
 }
 
 // mayBeRestore reports whether the newest term may turn out to have begun with the restore of a backup: a person has

@@ -34,7 +34,8 @@ const (
 // packaging/postrm reads its JSON, and takes an entry that ends with "objects" as open.
 type entry struct {
 	lost.Kept
-	Objects      int  `json:"objects"` // changed objects, except those that Kubernetes rewrites by itself
+	TwoMasters   bool `json:"two_masters,omitempty"` // the assumption of the tiebreaker was wrong
+	Objects      int  `json:"objects"`               // changed objects, except those that Kubernetes rewrites by itself
 	Acknowledged bool `json:"acknowledged,omitempty"`
 }
 
@@ -165,7 +166,8 @@ func (l *Ledger) recordDatabase(ctx context.Context, found lost.Found, database 
 			return all
 		})
 	}
-	if !needsReport(database, l.cluster.Quorum.State().History, l.ungatedTerm(), l.cluster.Live.Load().AcceptLostWrites) {
+	history, aloneTerm := l.cluster.Quorum.State().History, l.aloneTerm()
+	if !needsReport(database, history, max(l.ungatedTerm(), aloneTerm), l.cluster.Live.Load().AcceptLostWrites) {
 		return nil
 	}
 	objects, err := l.kept.Count(ctx, found, database)
@@ -177,7 +179,7 @@ func (l *Ledger) recordDatabase(ctx context.Context, found lost.Found, database 
 			"term", database.Term, "objects", objects, "path", database.Path)
 	}
 	return l.update(func(all []entry) []entry {
-		return append(dropOldestClosed(all), entry{Kept: database, Objects: objects})
+		return append(dropOldestClosed(all), entry{Kept: database, TwoMasters: tookOverFrom(history, database.Term, aloneTerm), Objects: objects})
 	})
 }
 
@@ -226,12 +228,17 @@ func (l *Ledger) Problems() (problems []api.Problem) {
 		if e.Objects == 1 {
 			objects = "1 object"
 		}
+		why := fmt.Sprintf("the master of term %d served without them, and clients may have been told that they succeeded", e.Term)
+		if e.TwoMasters {
+			why += ". Both hosts were the master, which the history does not know: they reached the tiebreaker, and did not hear each other. " +
+				"Does the switch or the access point isolate them?"
+		}
 		problems = append(problems, api.Problem{
 			Severity: api.Warning,
 			Code:     api.CodeWritesLost,
 			Values:   about,
 			What:     fmt.Sprintf("writes were lost: %s has set aside changes to %s", node, objects),
-			Why:      fmt.Sprintf("the master of term %d served without them, and clients may have been told that they succeeded", e.Term),
+			Why:      why,
 			Do: fmt.Sprintf("`sudo relevo diff-lost %d` on %s lists them; apply again what you need, then `sudo relevo acknowledge`",
 				e.Term, node),
 		})

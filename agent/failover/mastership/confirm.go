@@ -51,13 +51,17 @@ func (l *voterLevels) lowest(voters []string, recorded int) int {
 	return least
 }
 
-// confirmLeadership asks a majority of the voters, in the background, whether this host is still the arbiter. The
-// arbiter's state machine gets the result as a [lease.Confirmed].
+// confirmLeadership asks a majority of the voters, in the background, whether this host is still the arbiter, and the
+// standby of a pair as well (P1). The arbiter's state machine gets the result as a [lease.Confirmed].
 func (c *controller) confirmLeadership(ctx context.Context, action lease.Confirm) {
 	recorded := c.fact.Tenure.Level
 	diskless := c.disklessSender
+	arrived := c.clock()
 	c.runInBackground(ctx, c.timings.TTL/3, func(ctx context.Context) {
 		err := c.quorum.Confirm(ctx, c.raftTermQuery(action.Clear))
+		if err == nil {
+			err = c.pair.Cover(ctx, arrived)
+		}
 		if err != nil {
 			c.log.Debug("quorum did not confirm", "err", err)
 		}

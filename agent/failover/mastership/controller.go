@@ -83,6 +83,7 @@ type controllerConfig struct {
 	remoteArbiter *cluster.ArbiterClient           // finds and calls the arbiter, which may be this host
 	journal       *takeover.Journal
 	disks         diskAPI
+	pair          *cluster.Pair
 
 	// These are nil on a host that is no candidate.
 	host     *host.Host

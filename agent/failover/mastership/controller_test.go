@@ -54,6 +54,7 @@ func testConfig(t *testing.T, node string) controllerConfig {
 		t.Fatal(err)
 	}
 	return controllerConfig{
+		pair:             new(cluster.Pair),
 		disks:            soundDisks{},
 		writesStalledFor: func() time.Duration { return 0 },
 		timeOfDay:        time.Now,

@@ -45,6 +45,19 @@ func (c *controller) fenceHolder(ctx context.Context, action lease.Fence) {
 	})
 }
 
+// FenceMaster has the fence device, if there is one, switch the lost master of a pair off, and reports whether it is off.
+func (s *Supervisor) FenceMaster(ctx context.Context, node string, term uint64) bool {
+	if len(s.cluster.Live.Load().Fence.Command) == 0 {
+		return false
+	}
+	s.timeline.Note("asks the fence device to switch %s off", node)
+	err := s.callFenceDevice(ctx, node, term)
+	if err != nil {
+		s.log.Error("the fence device does not confirm that the master is off, but its lease has run out", "node", node, "term", term, "err", err)
+	}
+	return err == nil
+}
+
 // Fencing reports whether this host, as the arbiter, waits for the fence command to switch the master off.
 func (s *Supervisor) Fencing(ctx context.Context) bool {
 	var fencing bool

@@ -174,6 +174,7 @@ func New(c Config) *Supervisor {
 		writesStalledFor: s.writesStalledFor,
 		isSynchronous:    func() bool { return c.Cluster.Live.Load().IsSynchronous() },
 		disks:            c.Cluster,
+		pair:             &c.Cluster.Pair,
 		mayRequestLease:  c.Cluster.BootChecked.Load,
 		members:          func() []gossip.Member { return c.Cluster.Pool.Members() },
 		candidateReport:  s.candidateReport,
@@ -273,13 +274,9 @@ func (s *Supervisor) Prepare(ctx context.Context) error {
 	return nil
 }
 
-// recoveryLimit is how long the other components may take to end before a recovery from quorum loss, which makes
-// this host the only voter.
-const recoveryLimit = 45 * time.Second
-
 // Run runs the controller, the executor and the watches until ctx ends.
 func (s *Supervisor) Run(ctx context.Context) error {
-	loops := []func(context.Context) error{s.runController, s.probeMaster, s.exitIfHung, s.runStateWriter}
+	loops := []func(context.Context) error{s.controller.run, s.probeMaster, s.exitIfHung, s.runStateWriter}
 	if s.host != nil {
 		loops = append(loops, func(ctx context.Context) error { return s.executor.run(ctx, !s.adopted) }, s.watchMaster)
 		if s.host.Address != nil {
@@ -295,7 +292,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 	// Once the control plane has stopped, extend the limit of systemd's watchdog. It has nothing left to guard, and
 	// would mistake a slow shutdown of the other components for a hang.
 	phase := s.cluster.Phase()
-	if stopped := phase == lease.Releasing || phase == lease.Standby; stopped && !s.cluster.Recovering.Load() {
+	if phase == lease.Releasing || phase == lease.Standby {
 		s.notify.Pulse(windDownLimit)
 	}
 	return err
@@ -303,14 +300,3 @@ func (s *Supervisor) Run(ctx context.Context) error {
 
 // windDownLimit is how long the components may take to end when other members are gone: gossip waits seconds for them.
 const windDownLimit = 15 * time.Second
-
-// runController runs the controller until ctx ends. Afterwards nothing feeds systemd's watchdog, so if a recovery
-// follows, which takes longer than the watchdog waits, it extends the watchdog's limit. That is safe, because no
-// lease is held without a quorum.
-func (s *Supervisor) runController(ctx context.Context) error {
-	err := s.controller.run(ctx)
-	if s.cluster.Recovering.Load() {
-		s.notify.Pulse(recoveryLimit)
-	}
-	return err
-}

@@ -28,6 +28,7 @@ func (c *controller) observeQuorum(ctx context.Context) {
 		c.log.Info("this host is the arbiter", "raft_term", ledRaftTerm)
 		c.recordEvent("is the arbiter now, elected in raft term %d", ledRaftTerm)
 		c.step(ctx, lease.Led{})
+		c.leader = "" // it was known as the leader before it could answer, so its own holder asks again
 	}
 	c.ledRaftTerm = ledRaftTerm
 	c.observeLeader(ctx)

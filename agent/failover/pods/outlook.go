@@ -10,14 +10,15 @@ import (
 // Outlook holds the facts that determine what the cluster could do after the loss of any one host. Every forecast for
 // a workload or a volume is based on it.
 type Outlook struct {
-	At        time.Time
-	Master    string
-	NoStandby string // why no standby would take over; "" = one would
-	Voters    int
-	Voting    []string // the voters that could vote now
-	Paused    bool
-	Disabled  bool // candidate.pod_failover is off
-	Nodes     []kube.Node
+	At         time.Time
+	Master     string
+	NoStandby  string // why no standby would take over; "" = one would
+	Voters     int
+	Voting     []string // the voters that could vote now
+	Tiebreaker bool     // stands in for a third voter
+	Paused     bool
+	Disabled   bool // candidate.pod_failover is off
+	Nodes      []kube.Node
 }
 
 // WhyNoMaster returns why the loss of a host would leave the cluster without a master, so that no pod starts anywhere.
@@ -27,6 +28,7 @@ func (o Outlook) WhyNoMaster(host string) string {
 	case host == o.Master && o.NoStandby != "":
 		return host + " is the master, and " + o.NoStandby
 	case o.Paused && host != o.Master: // A paused master needs no quorum.
+	case o.Tiebreaker && host == o.Master: // The standby takes its vote, too.
 	case slices.Contains(o.Voting, host) && 2*(len(o.Voting)-1) <= o.Voters:
 		return "without " + host + " the voters have no majority"
 	}

@@ -140,9 +140,6 @@ func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report, r
 	report(checkAgentUnit(ctx, m))
 	report(checkUnitFiles(ctx, m))
 	report(checkClock(ctx, m))
-	if cfg.Voter {
-		report(checkFence(cfg.Fence.Command))
-	}
 	report(checkHooks(hooks.DefaultDir)...)
 	found := host.DetectKubernetes(ctx)
 	report(checkFirewalls(ctx, m, found)...)
@@ -150,6 +147,9 @@ func runChecks(ctx context.Context, cfg *config.Config, c *api.Client, report, r
 		report(checkWorker(found)...)
 	}
 	st := agentStatus()
+	if cfg.Voter {
+		report(withoutTakeover(checkFence(cfg.Fence.Command), cfg, st))
+	}
 	report(checkNetwork(ctx, cfg, host.WhoHas, st)...)
 	if cfg.Candidate != nil && cfg.Candidate.VIP != nil {
 		report(judgePacketSocket(vip.TryService(ctx), st != nil))

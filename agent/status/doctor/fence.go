@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/config"
 )
 
 // checkFence checks whether only root can change the program of fence.command, which runs as
@@ -70,4 +71,14 @@ func writableBy(st fs.FileInfo) string {
 		return fmt.Sprintf("the user %d", sys.Uid)
 	}
 	return ""
+}
+
+// withoutTakeover corrects the finding on a sound fence command if no standby would run it. st may be nil.
+func withoutTakeover(f api.Finding, cfg *config.Config, st *api.Status) api.Finding {
+	if f.Result == api.FindingOK && len(cfg.Fence.Command) > 0 && cfg.Tiebreaker == "" && st != nil && st.Quorum.Voters == 1 {
+		f.Result = api.FindingWarning
+		f.What = "fence.command never switches the master off: with one voter and no tiebreaker, no standby takes over by itself"
+		f.Do = api.TiebreakerSteps
+	}
+	return f
 }

@@ -131,7 +131,7 @@ func (d *diffLost) listKept(p *Printer, found lost.Found) keptAnswer {
 		return answer
 	}
 	p.Text("This host keeps the data of earlier masters. LOST is what the old one had stored and the new one lacked.")
-	p.Text("Where `relevo history` says that no acknowledged write is lost, no client was told of it.")
+	p.Text("Where `relevo history` says that no acknowledged write is lost, no client was told of it, unless `relevo status` has reported the loss.")
 	p.Line()
 	p.Table([]string{"NEW MASTER'S TERM", "LOST", "KEPT ON THIS HOST IN"}, rows)
 	hasLostChanges := func(entry keptEntry) bool { return entry.Lost && entry.Err == nil && entry.LostWrites() > 0 }
@@ -280,8 +280,8 @@ func showLostObjects(p *Printer, r *lost.Report, saved bool) {
 	p.Table([]string{"RESOURCE", "NAMESPACE", "NAME", "LOST", "IN THE CLUSTER NOW", "WHAT TO DO"}, rows)
 	p.Line()
 	if !r.Rewound {
-		p.Text("If `relevo history` says of term %d that no acknowledged write is lost, no client was told that these changes succeeded.",
-			r.Term)
+		p.Text("If `relevo history` says of term %d that no acknowledged write is lost, and `relevo status` has reported no loss, "+
+			"no client was told that these changes succeeded.", r.Term)
 	}
 	if hasLostValues && !saved {
 		p.Text("Use the files from which you made these objects, if you have them. "+

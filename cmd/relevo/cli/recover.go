@@ -29,20 +29,22 @@ func newRecoverCommand(a *App) *cobra.Command {
 			"The command shows which voters are missing and since when, the age of this host's replica,\n" +
 			"and whether the lost hosts' addresses respond. It then refuses, or asks for their names.\n" +
 			"This host keeps the Raft state, becomes the only voter, and starts the control plane from\n" +
-			"its replica. The lost hosts are removed; surviving members follow automatically.\n\n" +
+			"its replica. Surviving members follow automatically. A lost host that was the only voter\n" +
+			"becomes a standby if it returns; several are removed.\n\n" +
+			"On the master of a pair with a tiebreaker, it ends the wait for a standby that stays off.\n\n" +
 			"If you still have quorum, use `relevo failover` and `relevo remove` instead. With\n" +
 			"--dry-run, exit code 3 means that the recovery would be refused.",
 		Args: cobra.NoArgs,
 	}
 	flags := cmd.Flags()
 	flags.StringSliceVar(&lost, "lost", nil, "`names` of the lost hosts, for use without a terminal; needs --yes")
-	flags.BoolVarP(&yes, "yes", "y", false, "do not ask: you confirm that the hosts in --lost are off for good")
+	flags.BoolVarP(&yes, "yes", "y", false, "do not ask: you confirm that the hosts in --lost are off")
 	flags.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")
 	flags.StringVar(&req.Why, "why", "", "`reason`, for the history and the log")
 	wait := addWaitFlag(cmd, 2*time.Minute)
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (Result, error) {
 		if yes != (len(lost) > 0) && !req.DryRun {
-			return Result{}, errors.New("use --lost and --yes together: --lost names the lost hosts, --yes confirms that they are off for good")
+			return Result{}, errors.New("use --lost and --yes together, as in `relevo recover --lost pi2 --yes`: that confirms that the host pi2 is off")
 		}
 		req.By = a.Env("SUDO_USER")
 		c, err := a.Client()
@@ -137,6 +139,11 @@ func (a *App) runRecovery(ctx context.Context, c *api.Client, req api.Order, pla
 		return err
 	}
 	a.PrintMaster(master, begin)
+	if plan.MayReturn {
+		fmt.Fprintf(a.Stdout, "If %[1]s is gone for good: `sudo relevo token create --replace %[1]s --off` for a new host, or `sudo relevo remove %[1]s --off`.\n",
+			sanitize.Printable(plan.Lost[0]))
+		return nil
+	}
 	fmt.Fprintf(a.Stdout, "Keep %s switched off. To use one of them as a standby again, run `sudo relevo token create` here "+
 		"and `sudo relevo join TOKEN` there.\n", sanitize.Printable(strings.Join(plan.Lost, ", ")))
 	fmt.Fprintln(a.Stdout, "Voters have the CA's key: if one was stolen, run `sudo relevo rotate ca` now.")
@@ -147,7 +154,7 @@ func (a *App) runRecovery(ctx context.Context, c *api.Client, req api.Order, pla
 // is nobody to ask, it returns an error that shows how to confirm the names in want with flags.
 func askLostNames(d setup.Dialogue, want []string) ([]string, error) {
 	if d.In == nil {
-		return nil, fmt.Errorf("there is no terminal to ask on: use --lost %s --yes to confirm that these hosts are off for good",
+		return nil, fmt.Errorf("there is no terminal to ask on: use --lost %s --yes to confirm that these hosts are off",
 			sanitize.Printable(strings.Join(want, ",")))
 	}
 	line, err := d.Prompt("\nIf they are off and will not come back as they are, type their names")

@@ -128,6 +128,8 @@ func statusDetails(p *Printer, s api.Status) detailTable {
 		rows.add("Master", "none is needed; `sudo relevo deploy k3s` installs Kubernetes")
 	case s.Master == nil:
 		rows.add("Master", "none")
+	case s.MasterWaits():
+		rows.add("Master", "none: "+s.Master.Node+" waits for "+s.Failover.Pair.Partner)
 	default:
 		rows.add("Master", masterDetails(p, *s.Master)...)
 	}
@@ -178,6 +180,8 @@ func addFailoverDetails(rows *detailTable, s api.Status) {
 		rows.add("Failover", fmt.Sprintf("to %s in %s s", values.Other, values.Name))
 	case failover.Manual:
 		rows.add("Failover", "manual, as accepted: an operator can promote "+failover.To)
+	case failover.Possible && failover.Pair != nil:
+		rows.add("Failover", "would go to "+failover.To, "by the tiebreaker "+failover.Pair.Tiebreaker)
 	case failover.Possible && failover.To != "":
 		rows.add("Failover", "would go to "+failover.To)
 	case failover.Possible:
@@ -199,7 +203,7 @@ func localHostDetails(s api.Status) []string {
 	vote := ""
 	switch {
 	case s.Reserve && s.Quorum.Voters == 1: // If the only voter is lost, nobody is left to give this host a vote.
-		vote = "gets a vote when there are three hosts that may vote"
+		vote = "gets a vote as the master, or when there are three hosts that may vote"
 	case s.Reserve:
 		vote = "gets a vote if a voter is lost"
 	}
@@ -212,11 +216,11 @@ func describeVIPHolder(s api.Status) (where string) {
 	switch master := s.Master; {
 	case vip.Borrower != "":
 		where = vip.Borrower + " serves it meanwhile, for all ports but the API's"
-	case vip.Retained && (master == nil || master.State != api.MasterStarting):
+	case vip.Retained && (master == nil || master.State != api.MasterStarting || s.MasterWaits()):
 		where = "the last master serves it meanwhile, for all ports but the API's"
 	case vip.Missing:
 		where = "not on " + vip.Holder + ", which should have it"
-	case master == nil && !vip.Held:
+	case (master == nil || s.MasterWaits()) && !vip.Held:
 		where = "on no host, since there is no master"
 	case master != nil && master.State == api.MasterUnknown:
 		where = master.Node + " had it last"

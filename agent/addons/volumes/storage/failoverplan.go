@@ -148,9 +148,9 @@ func (d *Draft) parseDurationFlag(flag, text string, into *time.Duration) {
 func (d *Draft) checkAutoFailover(ctx context.Context) error {
 	record := d.Record
 	voters := d.Hosts.VoterNames()
-	if len(voters) < lease.VolumeVoters {
-		d.Refuse("automatic failover needs %d voters, and the cluster has %d: only a majority without the lost host can tell that its lease has ended; join another host",
-			lease.VolumeVoters, len(voters))
+	if !canProveLoss(d.Hosts) {
+		d.Refuse("automatic failover needs %d voters, and the cluster has %d: join another host; or %s. %s",
+			lease.VolumeVoters, len(voters), api.TiebreakerSteps, api.TiebreakerTerms)
 	}
 	if !d.Hosts.PodFailoverEnabled() {
 		d.Refuse("automatic failover needs candidate.pod_failover, which finds lost hosts: switch it on, on each candidate, " + api.InConfig)
@@ -217,7 +217,7 @@ func (c *Controller) describeAutoFailover(app *api.App, record *plan.Record, sta
 // It ignores brief obstacles, the time before the first check and copy, and what is reported elsewhere.
 func (c *Controller) noFailoverProblem(record *plan.Record, state workerState) *api.Problem {
 	// A pause and a lack of voters are problems of the cluster, and no command for this workload would help.
-	if !record.NeedsLease() || !record.ShouldRun() || c.Hosts.Paused() || len(c.Hosts.VoterNames()) < lease.VolumeVoters {
+	if !record.NeedsLease() || !record.ShouldRun() || c.Hosts.Paused() || !canProveLoss(c.Hosts) {
 		return nil
 	}
 	if c.awaitsReboot(record) {

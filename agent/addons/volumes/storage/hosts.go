@@ -44,6 +44,7 @@ type Hosts interface {
 	// These serve an automatic failover.
 	Call(ctx context.Context, host, path string, in, out any) error
 	VoterNames() []string
+	PairState() cluster.PairState
 	IsCandidate(name string) bool
 	VolumeLease() lease.Timings
 	Paused() bool
@@ -145,6 +146,14 @@ func (h clusterHosts) LastReturn() time.Time {
 func (h clusterHosts) Alive(name string) bool {
 	member, _ := h.Member(name)
 	return member.Status == gossip.Alive
+}
+
+// PairState returns this host's part in a pair with a tiebreaker.
+func (h clusterHosts) PairState() cluster.PairState { return h.Pair.State() }
+
+// canProveLoss reports whether the cluster has the voters, or the tiebreaker, that an automatic failover needs.
+func canProveLoss(hosts Hosts) bool {
+	return len(hosts.VoterNames()) >= lease.VolumeVoters || hosts.PairState().Enabled
 }
 
 // IsCandidate reports whether a member may become the master.

@@ -59,6 +59,9 @@ func (c *Controller) observeAndDecide(ctx context.Context, state workerState, de
 		case plan.ProbeVotes:
 			// A missing answer counts against the move.
 			seen.Votes, _ = c.AskVoters(ctx, PathLeaseWitness, LeaseQuestion{Name: record.Name, Host: record.Primary.Host})
+			if pair := c.Hosts.PairState(); pair.Partner.Node == record.Primary.Host {
+				seen.Votes.Bond = pair.LastBond
+			}
 		case plan.ProbePods:
 			pods, err := c.podsOnPrimary(ctx, record)
 			seen.Pods = &plan.Result[[]plan.Pod]{Value: pods, Err: err}

@@ -37,12 +37,13 @@ func (c *Controller) Outlook() pods.Outlook {
 		ctx, _ = kube.WithLastView(ctx) // The list that shows it tells the age.
 		voters := c.Hosts.VoterNames()
 		outlook := pods.Outlook{
-			At:       time.Now(),
-			Master:   c.Hosts.Self(),
-			Voters:   len(voters),
-			Voting:   slices.DeleteFunc(slices.Clone(voters), func(name string) bool { return !Usable(c.Hosts, name) }),
-			Paused:   c.Hosts.Paused(),
-			Disabled: !c.Hosts.PodFailoverEnabled(),
+			At:         time.Now(),
+			Master:     c.Hosts.Self(),
+			Voters:     len(voters),
+			Voting:     slices.DeleteFunc(slices.Clone(voters), func(name string) bool { return !Usable(c.Hosts, name) }),
+			Tiebreaker: len(voters) == 1 && c.Hosts.PairState().Enabled,
+			Paused:     c.Hosts.Paused(),
+			Disabled:   !c.Hosts.PodFailoverEnabled(),
 		}
 		var wg sync.WaitGroup
 		wg.Go(func() { outlook.NoStandby = c.Hosts.WhyNoStandby(ctx) })

@@ -91,11 +91,11 @@ type hostRecord struct {
 	failedAt time.Time // when it last could not be read or written
 }
 
-// recordKeepers returns the reachable hosts that save a record: the voters, and those with a directory of the
-// workload.
+// recordKeepers returns the reachable hosts that save a record: the voters, the standby of a pair, and those with a
+// directory of the workload.
 func (c *Controller) recordKeepers(record *plan.Record) []string {
 	return slices.DeleteFunc(Reachable(c.Hosts), func(host string) bool {
-		return !record.HasPlace(host) && !c.Hosts.IsVoter(host)
+		return !record.HasPlace(host) && !c.Hosts.IsVoter(host) && host != c.Hosts.PairState().Partner.Node
 	})
 }
 

@@ -107,6 +107,8 @@ type HolderConfig struct {
 	Kernel    Kernel
 	Peers     Peers
 	Processes Processes
+	// Pair returns this host's bond (rule V8 in package lease), and the voters if this host has to name them itself. It may be nil.
+	Pair func() (bond lease.Bond, voters []string)
 	// WholeHost is for the lease of a host, with the rules H2, H3 and H6 of package hostfence.
 	WholeHost bool
 }
@@ -122,6 +124,7 @@ type Holder struct {
 	mu          sync.Mutex
 	leases      map[string]*heldLease
 	voters      []string
+	bond        lease.Bond // of the last round
 	paused      bool
 	pausedUntil lease.Time // the pause counts until then, even if no voter reports it
 	leaving     bool
@@ -297,12 +300,14 @@ func (h *Holder) checkMayExpire(held *heldLease) error {
 		return errors.New("its agent is stopping")
 	case h.paused:
 		return errors.New("the cluster is paused, or a voter is stopping")
-	case len(h.voters) < lease.VolumeVoters: // The others could not form a majority without this host.
-		return fmt.Errorf("the cluster has fewer than %d voters", lease.VolumeVoters)
+	case len(h.voters) < lease.VolumeVoters && h.bond == 0: // The others could not form a majority without this host.
+		return fmt.Errorf("the cluster has fewer than %d voters, and no tiebreaker is armed for this host", lease.VolumeVoters)
 	case held.disabled:
 		return errors.New("the voters' record has automatic failover switched off")
 	case held.fenceErr != nil:
 		return held.fenceErr
+	case h.bond != 0: // The bond ends if the other host is away.
+		return nil
 	}
 	return h.checkAttendance(held)
 }

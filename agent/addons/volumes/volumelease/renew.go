@@ -44,6 +44,12 @@ func (h *Holder) beginRound() (round lease.VolumeRound, idle bool) {
 	if len(h.leases) == 0 {
 		return round, true
 	}
+	if h.config.Pair != nil {
+		var voters []string
+		if h.bond, voters = h.config.Pair(); voters != nil {
+			h.voters = voters
+		}
+	}
 	for name, held := range h.leases {
 		if !held.Moved { // The lease of a volume that another host has taken over stays expired.
 			mayExpire := h.checkMayExpire(held) == nil
@@ -72,6 +78,7 @@ func (h *Holder) beginRound() (round lease.VolumeRound, idle bool) {
 	round.SentAt = h.config.Clock()
 	round.TTL = h.config.Timings.TTL
 	round.Voters = h.voters
+	round.Bond = h.bond
 	return round, false
 }
 

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"net/netip"
 	"os"
+	"slices"
 	"sync/atomic"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
@@ -78,10 +79,24 @@ func New(directory *cluster.Directory, memory *resident.Keeper) *Service {
 		Kernel:    gate.PodFence{Clock: directory.Clock},
 		Peers:     port{directory},
 		Processes: steps.NewSuspender(),
+		Pair:      func() (lease.Bond, []string) { return pairVoters(directory, directory.Config.Node) },
 	})
 	s := &Service{cluster: directory, memory: memory, holder: holder, voter: NewVoter(steps.Root, directory.Clock)}
 	s.IncludeInPause(s.holder, s.voter)
 	return s
+}
+
+// pairVoters returns this host's bond, and the voters of the leases of host if that is the only voter: itself, and during a
+// bond its standby too (rule V8 in package lease). Otherwise voters is nil.
+func pairVoters(c *cluster.Directory, host string) (bond lease.Bond, voters []string) {
+	pair, self := c.Pair.State(), c.Config.Node
+	if pair.Bond != 0 && pair.Leads == (host == self) && (host == self || host == pair.Partner.Node) {
+		return pair.Bond, union([]string{self, pair.Partner.Node})
+	}
+	if host == self && slices.Equal(c.VoterNames(), []string{self}) && pair.Bond == 0 {
+		return 0, []string{self}
+	}
+	return pair.Bond, nil
 }
 
 // port calls through the peer port, which is opened after the components are made.
@@ -107,7 +122,11 @@ func (s *Service) handleRenew(ctx context.Context, from string, round lease.Volu
 	if err := s.cluster.RequireEnrolled(ctx, from); err != nil {
 		return RenewReply{}, err
 	}
-	reply := s.voter.Renew(ctx, from, round, s.cluster.VoterNames())
+	bond, voters := pairVoters(s.cluster, from)
+	if voters == nil || bond != round.Bond {
+		voters = s.cluster.VoterNames()
+	}
+	reply := s.voter.Renew(ctx, from, round, voters)
 	reply.Paused = s.LiftsFences()
 	return reply, nil
 }

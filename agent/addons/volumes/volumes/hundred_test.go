@@ -23,6 +23,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/addons/volumes/volumes/claims"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
@@ -142,6 +143,7 @@ func (*quietCluster) WasRemoved(string) bool                               { ret
 func (*quietCluster) WarnOnce(string, error)                               {}
 func (*quietCluster) Marked() <-chan struct{}                              { return nil }
 func (*quietCluster) Call(context.Context, string, string, any, any) error { return nil }
+func (*quietCluster) PairState() cluster.PairState                         { return cluster.PairState{} }
 func (*quietCluster) VoterNames() []string                                 { return quietHosts }
 func (*quietCluster) VolumeLease() lease.Timings                           { return lease.Timings{TTL: 24 * time.Second} }
 func (*quietCluster) Paused() bool                                         { return false }

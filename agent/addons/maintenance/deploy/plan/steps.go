@@ -209,7 +209,7 @@ func (d *Draft) describe(j *jobs.Builder, files Release) {
 		warn(n.replaces != "", "the %s is %s, because %s", n.name, n.prefix, n.replaces)
 	}
 	warn(standbys == 0, "no host can be a standby, so the loss of %s ends the cluster: join one with 1 GB of memory or more, and run this again", d.master.Node)
-	warn(standbys > 0 && len(d.Boards) < 3, "an automatic failover needs three hosts: join one more, a Pi Zero is enough")
+	warn(standbys > 0 && len(d.Boards) < 3, "an automatic failover needs three hosts, of which one may be a Pi Zero, or a tiebreaker: `relevo status` shows how to set one")
 	warn(len(files.NoImages) > 0, "%s has no images for %s: those hosts pull them from the internet", files.From, strings.Trim(fmt.Sprint(files.NoImages), "[]"))
 	warn(has("", Switchover) && d.master.Server && !d.master.Marker.Half(), "the test at the end moves the master there and back, and the API is away for some seconds each time: --no-switchover leaves it out")
 	warn(has(d.Here, Cgroup), "%s restarts, and goes on by itself: `relevo deploy status --watch` shows how far it is", d.Here)

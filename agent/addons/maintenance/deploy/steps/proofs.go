@@ -152,6 +152,6 @@ func isTransient(p api.Problem, s api.Status) bool {
 	case api.CodeWritesUnprotected:
 		return len(s.Standbys) > 0
 	}
-	canFailOver := s.Quorum.Voters >= 3 && len(s.Standbys) > 0
+	canFailOver := (s.Quorum.Voters >= 3 || s.Failover.Pair != nil) && len(s.Standbys) > 0
 	return strings.HasSuffix(string(p.Code), ".wait") || p.Severity == api.Critical && canFailOver && p.Code != api.CodeWorkloadsDown
 }

@@ -69,6 +69,7 @@ type Result[T any] struct {
 // Votes holds what the voters know of the primary's lease.
 type Votes struct {
 	Voters    []string
+	Bond      lease.Bond                     // see [lease.VolumeQuestion]
 	Witnesses map[string]lease.VolumeWitness // by voter, of those that have answered
 	At        time.Time                      // when the last one answered
 }
@@ -297,6 +298,7 @@ func checkLeaseExpired(record *Record, seen Observation, mustBeRevoked bool) Dec
 	question := lease.VolumeQuestion{
 		Host:      record.Primary.Host,
 		Voters:    seen.Votes.Voters,
+		Bond:      seen.Votes.Bond,
 		Witnesses: seen.Votes.Witnesses,
 		Wait:      record.AutoFailover.Wait,
 		LongWait:  record.AutoFailover.longWait(),

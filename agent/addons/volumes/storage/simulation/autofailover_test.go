@@ -20,8 +20,9 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-func (*world) VoterNames() []string    { return []string{"n1", "n2", "n3"} }
-func (*world) IsCandidate(string) bool { return true }
+func (*world) PairState() cluster.PairState { return cluster.PairState{} }
+func (*world) VoterNames() []string         { return []string{"n1", "n2", "n3"} }
+func (*world) IsCandidate(string) bool      { return true }
 func (w *world) VolumeLease() lease.Timings {
 	return lease.Timings{TTL: cmp.Or(w.leaseTTL, 6*time.Second)}.Volume()
 }

@@ -282,8 +282,8 @@ func (x *index) whyNoCopy(own Host) string {
 // whyNoFailover tells why the cluster would refuse any automatic failover now, or returns "".
 func (x *index) whyNoFailover() string {
 	switch o := x.Outlook; {
-	case o.Voters < lease.VolumeVoters:
-		return fmt.Sprintf("automatic failover needs %d voters: let another host join", lease.VolumeVoters)
+	case o.Voters < lease.VolumeVoters && !o.Tiebreaker:
+		return fmt.Sprintf("automatic failover needs %d voters, or a tiebreaker: let another host join, or see `relevo status`", lease.VolumeVoters)
 	case len(o.Voting) < o.Voters:
 		return "automatic failover can be switched on only while all voters answer"
 	case o.Disabled:
