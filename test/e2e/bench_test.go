@@ -61,7 +61,8 @@ func TestBench(t *testing.T) {
 	const failoverTitle = "Failover: power cut of the master"
 	b := &bench{t: t, steps: map[string]sample{}, wantBare: wanted.MatchString(failoverTitle)}
 	parts := []part{
-		{"Headline figures", b.headlines}, {"The address without a lease", b.address}, {"Host names", b.names}, {"Pods under packet loss", b.packetLoss},
+		{"Headline figures", b.headlines}, {"Two hosts beside three", b.pair},
+		{"The address without a lease", b.address}, {"Host names", b.names}, {"Pods under packet loss", b.packetLoss},
 		{"Everyday events on slow hosts", b.everyday}, {"Cost of durable writes", b.durable},
 		{"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Failover with a backlog", b.backlog}, {"Failover with and without kine's VACUUM", b.vacuum},

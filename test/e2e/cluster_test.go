@@ -61,6 +61,7 @@ type options struct {
 	pods      bool           // with apps: n4 is a worker, and pod_failover is on
 	etcdDir   string         // where kubeadm's etcd has its data; "" = default
 	small     bool           // n1 and n2 are candidates, n3 only votes, and n4 is not a member
+	pair      bool           // with small: there is no n3, and the gateway is the tiebreaker
 	slowHosts bool           // with small: the members are slow hosts
 	cards     bool           // the members have the cards of slow hosts, and no limits
 	hosts     func(*cluster) // called after the hosts have booted
@@ -183,7 +184,11 @@ func (c *cluster) setUp(o options, deb string) {
 		took = append(took, fmt.Sprintf("%s %.1f", what, time.Since(last).Seconds()))
 		last = time.Now()
 	}
-	hs, err := lab.AddHosts(t.Context(), "n1", "n2", "n3", "n4")
+	names := []string{"n1", "n2", "n3", "n4"}
+	if o.pair {
+		names = []string{"n1", "n2", "n4"}
+	}
+	hs, err := lab.AddHosts(t.Context(), names...)
 	ok(t, err)
 	for _, h := range hs {
 		c.nodes = append(c.nodes, &node{h})
@@ -191,7 +196,7 @@ func (c *cluster) setUp(o options, deb string) {
 	ok(t, lab.Boot(within(t, 2*time.Minute)))
 	step("boot")
 	if o.small {
-		c.nodes = c.nodes[:3]
+		c.nodes = c.nodes[:len(names)-1]
 	}
 	if o.hosts != nil {
 		o.hosts(c)
@@ -304,11 +309,16 @@ func checkAdopted(t *testing.T, n1 *node) {
 	}
 }
 
+const withTiebreaker = "tiebreaker: gateway\n"
+
 func config(name string, candidate bool, o options) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster: home\nnode: %s\n", name)
 	if o.ttl > 0 {
 		fmt.Fprintf(&b, "lease_ttl: %v\n", o.ttl)
+	}
+	if o.pair {
+		b.WriteString(withTiebreaker)
 	}
 	b.WriteString(o.extra)
 	limits := ""

@@ -24,6 +24,7 @@ func TestNemesis(t *testing.T) {
 	kinds := chosenKinds()
 	seed, n := faultSeed(), randomRounds(3, 12)
 	reportNemesis(t, "%d rounds, SEED=%d", n, seed)
+	pool := faultPool(slowFaults, onMaster, onMaster, onMaster, onMaster, onStandby, onVoter)
 	results := make([][]roundResult, len(kinds))
 	t.Cleanup(func() {
 		for i, kind := range kinds {
@@ -36,7 +37,7 @@ func TestNemesis(t *testing.T) {
 			s := share(t, onSlowHosts(optionsOfKind(t, kind)))
 			var stored listing // by the rounds so far on this cluster
 			for round := i + 1; round <= n; round += len(kinds) {
-				pair, err := drawFaults(rand.New(rand.NewPCG(seed, uint64(round))), os.Getenv("FAULT"))
+				pair, err := drawFaults(rand.New(rand.NewPCG(seed, uint64(round))), pool, os.Getenv("FAULT"))
 				ok(t, err)
 				var r roundResult
 				played := false

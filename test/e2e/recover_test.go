@@ -15,7 +15,7 @@ import (
 
 // TestRecover cuts the power of one of two boards, the master and only voter. `relevo recover` on
 // the other board has to bring Kubernetes back with all data. When the old board is switched on
-// again, it must not serve, has to say why, and can join again.
+// again, it must not serve, and becomes the standby.
 func TestRecover(t *testing.T) {
 	t.Parallel()
 	c := newPair(t, options{})
@@ -75,32 +75,16 @@ func TestRecover(t *testing.T) {
 	}
 
 	ok(t, n1.PowerOn(within(t, 2*time.Minute)))
-	ok(t, hosts.Until(within(t, 2*time.Minute), "n1 to say that it was removed", func(ctx context.Context) error {
-		s, err := n1.status(ctx)
-		if err == nil && s.Removed == nil {
-			err = fmt.Errorf("its problems are %+v", s.Problems)
+	ok(t, hosts.Until(within(t, 3*time.Minute), "n1 to be a ready standby", func(ctx context.Context) error {
+		s, err := n2.status(ctx)
+		if err == nil && (len(s.Standbys) != 1 || !s.Standbys[0].Ready) {
+			err = fmt.Errorf("the standbys are %+v", s.Standbys)
 		}
 		return err
 	}))
-	c.rejoin(n2, n1)
 	var v api.History
 	ok(t, n2.ask(stepContext(t), &v, "history"))
-	if h := v.Changes[0]; h.Previous != "n1" || !strings.Contains(h.Reason, "lost for good") {
-		t.Errorf("the newest change in the history is %+v, want one after n1 that was lost for good", h)
+	if h := v.Changes[0]; h.Previous != "n1" || !strings.Contains(h.Reason, "stayed off") {
+		t.Errorf("the newest change in the history is %+v, want one after n1 that stayed off", h)
 	}
-}
-
-// rejoin lets a removed board join with a new token, and waits until it is a ready standby.
-func (c *cluster) rejoin(by, n *node) {
-	c.t.Helper()
-	out, err := n.typeLine(within(c.t, 2*time.Minute), "relevo join "+c.newToken(by))
-	ok(c.t, err)
-	c.t.Log(out)
-	ok(c.t, hosts.Until(within(c.t, 2*time.Minute), n.Name+" to be a ready standby", func(ctx context.Context) error {
-		s, err := by.status(ctx)
-		if err == nil && (s.Master == nil || s.Master.Node != by.Name || len(s.Standbys) != 1 || !s.Standbys[0].Ready) {
-			err = fmt.Errorf("the master is %+v, the standbys are %+v", s.Master, s.Standbys)
-		}
-		return err
-	}))
 }

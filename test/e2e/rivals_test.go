@@ -33,8 +33,13 @@ func steadyHot(r *race) {
 	r.c.waitHot(r.c.nodes[1])
 }
 
-// steadyRelevo makes n1 the master again, as it was at the start.
 func steadyRelevo(r *race) {
+	masterBackOnN1(r)
+	r.c.waitSteady(2 * time.Minute)
+}
+
+// masterBackOnN1 makes n1 the master again, as it was at the start.
+func masterBackOnN1(r *race) {
 	c := r.c
 	if s := c.waitMaster(2*time.Minute, "", 0); s.Master.Node != "n1" {
 		c.waitReady(2*time.Minute, "", 0)
@@ -42,7 +47,6 @@ func steadyRelevo(r *race) {
 		ok(c.t, err)
 	}
 	c.waitReady(2*time.Minute, "n1", 0)
-	c.waitSteady(2 * time.Minute)
 	c.waitProtected(1)
 }
 

@@ -21,6 +21,7 @@ const (
 	hitsResources component = iota
 	hitsAgent
 	hitsNetwork
+	hitsLAN // as hitsNetwork, but it adds to the other fault
 	hitsFirewall
 	hitsProcesses
 	hitsPower
@@ -127,14 +128,18 @@ func (p faultPair) hits(what component, role string) bool {
 	return slices.ContainsFunc(p.faults, func(f plannedFault) bool { return f.hits == what && f.role == role })
 }
 
-// drawFaults returns two faults whose description contains a text. Together they last longer than the lease.
-func drawFaults(r *rand.Rand, text string) (faultPair, error) {
-	var pool []plannedFault
-	for _, f := range slowFaults {
-		for _, role := range slices.Repeat([]string{onMaster, onMaster, onMaster, onMaster, onStandby, onVoter}, f.weight) {
+// faultPool has each fault on each role, as often as its weight says.
+func faultPool(faults []slowFault, roles ...string) (pool []plannedFault) {
+	for _, f := range faults {
+		for _, role := range slices.Repeat(roles, f.weight) {
 			pool = append(pool, plannedFault{slowFault: f, role: role})
 		}
 	}
+	return pool
+}
+
+// drawFaults returns two faults whose description contains a text. Together they last longer than the lease.
+func drawFaults(r *rand.Rand, pool []plannedFault, text string) (faultPair, error) {
 	for range 1_000_000 {
 		first, second := pool[r.IntN(len(pool))], pool[r.IntN(len(pool))]
 		if second.onset > first.onset {

@@ -9,8 +9,6 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
-	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -43,7 +41,10 @@ ip -n $1 link set br0 up
 ip netns exec $1 sh -c 'echo 0 >/proc/sys/net/ipv4/ip_forward; echo 0 >/proc/sys/net/ipv6/conf/all/forwarding'
 # A port of the bridge gets no address: Chromium runs here, and drops its requests when an address comes or goes.
 ip netns exec $1 sh -c 'echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6'
-ip netns exec $1 nft 'add table bridge rlv; add chain bridge rlv cut { type filter hook forward priority 0; }'`
+ip netns exec $1 nft 'add table bridge rlv'
+for hook in prerouting input forward postrouting; do
+	ip netns exec $1 nft "add chain bridge rlv $hook { type filter hook $hook priority 0; }"
+done`
 	if _, err := l.sh(ctx, script, bridgeNetns, fmt.Sprintf("%s/%d", SwitchIP, Prefix), hardwareAddress(switchNumber).String()); err != nil {
 		return fmt.Errorf("make the bridge: %w", err)
 	}
@@ -135,122 +136,6 @@ ip -n $1 route replace default via $4`
 	}
 	h.lab.opts.Log("%s: address %s instead of %s", h.Name, ip, h.IP)
 	h.IP = ip
-	return nil
-}
-
-// rule drops a share of the packets that the bridge forwards from one host to another.
-type rule struct {
-	from, to string
-	percent  int
-	over     int // only packets of more bytes; 0 = all
-}
-
-// Partition splits the network: hosts reach only their own group, and hosts in no group reach
-// everybody. nftables drops the packets on the bridge, so links stay up, and the bridge itself
-// (Lab.Do) still reaches all. It replaces all earlier partitions, cuts and losses.
-func (l *Lab) Partition(ctx context.Context, groups ...[]*Host) error {
-	var rules []rule
-	for i, a := range groups {
-		for j, b := range groups {
-			if i == j {
-				continue
-			}
-			for _, from := range a {
-				for _, to := range b {
-					rules = append(rules, rule{from: from.Name, to: to.Name, percent: 100})
-				}
-			}
-		}
-	}
-	return l.setRules(ctx, func([]rule) []rule { return rules })
-}
-
-// Cut drops everything from one host to another, in this direction only.
-func (l *Lab) Cut(ctx context.Context, from, to *Host) error { return l.Loss(ctx, from, to, 100) }
-
-// Loss drops a share, in percent, of the packets from one host to another, in this direction only.
-// Other rules stay. 0 removes the rule.
-func (l *Lab) Loss(ctx context.Context, from, to *Host, percent int) error {
-	if percent < 0 || percent > 100 {
-		return fmt.Errorf("lose %d %% of the packets: 0 to 100", percent)
-	}
-	return l.setRules(ctx, func(rules []rule) []rule {
-		rules = slices.DeleteFunc(slices.Clone(rules), func(r rule) bool { return r.from == from.Name && r.to == to.Name })
-		if percent > 0 {
-			rules = append(rules, rule{from: from.Name, to: to.Name, percent: percent})
-		}
-		return rules
-	})
-}
-
-// DropLarge drops the packets of more than size bytes between a host and others, in both directions. Other rules stay.
-func (l *Lab) DropLarge(ctx context.Context, size int, h *Host, others ...*Host) error {
-	for _, end := range append([]*Host{h}, others...) {
-		// Otherwise the bridge sees many small segments as one packet.
-		if _, err := l.sh(ctx, "ip -n $1 link set eth0 gso_max_segs 1", end.Name); err != nil {
-			return fmt.Errorf("switch the segmentation offload of %s off: %w", end.Name, err)
-		}
-	}
-	return l.setRules(ctx, func(rules []rule) []rule {
-		for _, o := range others {
-			rules = slices.Concat(rules, []rule{{h.Name, o.Name, 100, size}, {o.Name, h.Name, 100, size}})
-		}
-		return rules
-	})
-}
-
-// Heal removes partitions, cuts and losses. Links that are down stay down.
-func (l *Lab) Heal(ctx context.Context) error {
-	return l.setRules(ctx, func([]rule) []rule { return nil })
-}
-
-// cutFrom returns the names of the hosts to or from which the bridge drops packets of h.
-func (l *Lab) cutFrom(h *Host) (names []string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, r := range l.rules {
-		switch h.Name {
-		case r.from:
-			names = append(names, r.to)
-		case r.to:
-			names = append(names, r.from)
-		}
-	}
-	return names
-}
-
-// setRules replaces the bridge's rules in one transaction.
-func (l *Lab) setRules(ctx context.Context, change func([]rule) []rule) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	rules := change(l.rules)
-	var nft, say strings.Builder
-	nft.WriteString("flush chain bridge rlv cut\n")
-	for _, r := range rules {
-		share := ""
-		if r.percent < 100 {
-			share = fmt.Sprintf("numgen random mod 100 < %d ", r.percent)
-		}
-		if r.over > 0 {
-			share += fmt.Sprintf("meta length > %d ", r.over)
-		}
-		fmt.Fprintf(&nft, "add rule bridge rlv cut iifname \"%s\" oifname \"%s\" %sdrop\n", r.from, r.to, share)
-		fmt.Fprintf(&say, " %s>%s %d%%", r.from, r.to, r.percent)
-		if r.over > 0 {
-			fmt.Fprintf(&say, " over %d bytes", r.over)
-		}
-	}
-	c := l.command(ctx, "ip", "netns", "exec", bridgeNetns, "nft", "-f", "-")
-	c.Stdin = strings.NewReader(nft.String())
-	if _, err := output(c); err != nil {
-		return fmt.Errorf("set what the bridge drops: %w", err)
-	}
-	l.rules = rules
-	if len(rules) == 0 {
-		l.opts.Log("network: whole")
-	} else {
-		l.opts.Log("network: drops%s", say.String())
-	}
 	return nil
 }
 
