@@ -25,7 +25,8 @@ func (l *podLab) waitPlaced(name string, want ...string) {
 	l.waitPods(fmt.Sprint(name, " to run on ", want), func(pods []kube.Pod) error {
 		var nodes []string
 		for _, pod := range pods {
-			if !strings.HasPrefix(pod.Metadata.Name, name+"-") {
+			// A kubelet that has not seen its Node's new label yet rejects a pod. That stays, and another takes its place.
+			if !strings.HasPrefix(pod.Metadata.Name, name+"-") || pod.Status.Phase == "Failed" {
 				continue
 			}
 			if !pod.Ready() {
