@@ -27,6 +27,7 @@ import (
 	"relevo.dev/relevo/agent/failover/drain"
 	"relevo.dev/relevo/agent/failover/losses"
 	"relevo.dev/relevo/agent/failover/mastership"
+	"relevo.dev/relevo/agent/failover/pair"
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/failover/reconnect"
@@ -159,6 +160,7 @@ var guestCallsTold = map[string]bool{
 	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false, backup.PathExpectation: false,
 	backup.PathGeneratedKeys:  false,
 	spread.PathIngress:        false,
+	pair.PathCall:             false,
 	mastership.PathConfirmers: false, synchronous.PathStore: false, reconnect.Path: false, pods.PathWitness: false, absence.Path: false, pods.PathLosses: false,
 	readiness.PathPosition: false, readiness.PathAcknowledged: false, losses.PathAcknowledge: false,
 	status.PathPods: false, workloads.PathList: false, workloads.PathSummary: false, workloads.PathMoves: false,
