@@ -271,11 +271,12 @@ func (b *Bonder) Leave(ctx context.Context) {
 // Describe returns this host's view of the pair for the status; nil = it has no tiebreaker and no bond.
 func (b *Bonder) Describe() (p *api.Pair) {
 	b.update(func(s *cluster.PairState, _ cluster.PendingChanges) {
-		if !s.Enabled && s.Bond == 0 {
+		setting := b.cluster.Live.Load().Tiebreaker
+		if setting == "" && s.Bond == 0 {
 			return
 		}
 		p = &api.Pair{
-			Tiebreaker: b.cluster.Live.Load().Tiebreaker,
+			Tiebreaker: setting,
 			Armed:      b.master.Accepted() || (b.standby.Bond() != 0 && b.standby.Doubt() == ""),
 			Stranded:   b.master.Stranded(b.cluster.Clock()),
 			Why:        b.standby.Doubt(),
