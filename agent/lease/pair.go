@@ -232,7 +232,13 @@ func (s *PairStandby) Called(now Time, call PairCall, willing bool) PairAnswer {
 	s.calledAt = now
 	if fresh {
 		watchFrom = max(watchFrom, s.watchFrom)
-		*s = PairStandby{timings: s.timings, bond: call.Bond, calledAt: now, watchFrom: watchFrom, reachedAt: watchFrom}
+		*s = PairStandby{
+			timings:   s.timings,
+			bond:      call.Bond,
+			calledAt:  now,
+			watchFrom: watchFrom,
+			reachedAt: watchFrom,
+		}
 	}
 	s.restarts = call.Restarts
 	return PairAnswer{Bond: s.bond, Stamp: now, Willing: true}

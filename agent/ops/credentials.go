@@ -112,7 +112,8 @@ func (h *Handler) handleIssueCredential(ctx context.Context, from string, issue 
 
 // signCredential signs the certificate of a new credential, which permits nothing until the credential is stored.
 func (h *Handler) signCredential(issue IssueRequest) (quorum.Access, api.AccessCreated, error) {
-	request, now := issue.Request, h.cluster.Now()
+	request := issue.Request
+	now := h.cluster.Now()
 	until := now.Add(time.Duration(request.Seconds) * time.Second).UTC().Truncate(time.Second)
 	cert, ca, err := peer.IssueAccess(h.cluster.Config.Peer.PKIDir, request.Name, request.PublicKey, until)
 	if err != nil {

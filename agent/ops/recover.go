@@ -50,7 +50,13 @@ func (h *Handler) recoverQuorum(ctx context.Context, request api.Order, _ api.Do
 
 // planWithoutStandby checks whether the master of a pair may serve although its standby may have taken over.
 func (h *Handler) planWithoutStandby(ctx context.Context, standby string) api.Plan {
-	plan := api.Plan{From: h.node, To: h.node, Term: h.cluster.Term.Load(), Lost: []string{standby}, MayReturn: true}
+	plan := api.Plan{
+		From:      h.node,
+		To:        h.node,
+		Term:      h.cluster.Term.Load(),
+		Lost:      []string{standby},
+		MayReturn: true,
+	}
 	plan.Add(h.checkLostHosts(ctx, plan.Lost)...)
 	retained := &api.VIP{Retained: true} // only an API at the address shows another master: this host may have it itself
 	if finding, hasVIP := h.checkVIP(ctx, retained); hasVIP && finding.Result != api.FindingOK {

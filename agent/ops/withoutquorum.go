@@ -46,7 +46,8 @@ func (h *Handler) agreedCredentials() []quorum.Access {
 			h.cluster.WarnOnce("the credentials cannot be read without a quorum", err)
 			return nil
 		}
-		h.logged.upTo, h.logged.list = stored, state.Access
+		h.logged.upTo = stored
+		h.logged.list = state.Access
 	}
 	return h.logged.list
 }

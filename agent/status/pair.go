@@ -37,7 +37,9 @@ func (in observations) bondedStandby() string {
 
 // pairProblem tells that one host of a pair waits for the other; nil = neither does.
 func (in observations) pairProblem(s api.Status) *api.Problem {
-	pair, master, standby := s.Failover.Pair, in.view.Holder, in.bondedStandby()
+	pair := s.Failover.Pair
+	master := in.view.Holder
+	standby := in.bondedStandby()
 	switch {
 	case pair == nil && s.Quorum.Voters == 1 && !s.Quorum.HaveQuorum && !in.hasAnswered(master) && in.answers[s.Node].Pair != nil:
 		p := in.quorumProblem(s)

@@ -166,7 +166,8 @@ func (l *Ledger) recordDatabase(ctx context.Context, found lost.Found, database 
 			return all
 		})
 	}
-	history, aloneTerm := l.cluster.Quorum.State().History, l.aloneTerm()
+	history := l.cluster.Quorum.State().History
+	aloneTerm := l.aloneTerm()
 	if !needsReport(database, history, max(l.ungatedTerm(), aloneTerm), l.cluster.Live.Load().AcceptLostWrites) {
 		return nil
 	}

@@ -152,7 +152,8 @@ func (b *Bonder) callStandby(ctx context.Context, standby string) {
 		request.Restarts = b.restarts
 		request.Term = b.cluster.Quorum.State().Term
 		request.Index = b.cluster.Quorum.Stored().Index
-		request.From, request.Tiebreaker = b.own, b.tiebreaker
+		request.From = b.own
+		request.Tiebreaker = b.tiebreaker
 	})
 	ctx, cancel := context.WithTimeout(ctx, b.timings.TTL/3)
 	defer cancel()
@@ -190,7 +191,8 @@ func (b *Bonder) settle(ctx context.Context) {
 		}
 		acceptanceChanged = accepted != b.accepted
 		b.accepted = accepted
-		alone, b.wentAlone = b.wentAlone, false
+		alone = b.wentAlone
+		b.wentAlone = false
 	})
 	if acceptanceChanged {
 		b.cluster.Log.Info("the standby that may take over by the tiebreaker has changed", "standby", accepted)

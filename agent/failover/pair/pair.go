@@ -160,7 +160,8 @@ func (b *Bonder) keepLine(ctx context.Context) {
 		}
 		b.update(func(s *cluster.PairState, _ cluster.PendingChanges) {
 			s.Enabled = enabled
-			b.line, b.lineErr = line, err
+			b.line = line
+			b.lineErr = err
 			b.reach.heardAt = 0 // the next call aims the line again
 		})
 		if err != nil {
@@ -259,7 +260,10 @@ func (b *Bonder) Leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, b.timings.TTL)
 	defer cancel()
 	restarts := b.cluster.Phase() == lease.Master && b.cluster.Pair.State().Leads
-	b.locked(func() { b.restarts, b.leaving = restarts, !restarts })
+	b.locked(func() {
+		b.restarts = restarts
+		b.leaving = !restarts
+	})
 	if restarts {
 		_ = b.cluster.Pair.Cover(ctx, b.cluster.Clock()) // a standby that has not heard it takes over sooner
 		return

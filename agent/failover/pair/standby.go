@@ -132,7 +132,8 @@ func (b *Bonder) takeOverIfLost(ctx context.Context) (again bool) {
 
 // takeOver has the fence device, if any, switch the master off, and gives this host its term and its vote.
 func (b *Bonder) takeOver(ctx context.Context, tiebreaker string, silence time.Duration) error {
-	node, state := b.cluster.Config.Node, b.cluster.Quorum.State()
+	node := b.cluster.Config.Node
+	state := b.cluster.Quorum.State()
 	why := fmt.Sprintf("%s did not renew its lease for %v, while the tiebreaker %s answered", state.Holder, silence.Round(10*time.Millisecond), tiebreaker)
 	b.cluster.Log.Warn("this standby takes over", "why", why)
 	b.timeline.Note("takes over: %s", why)

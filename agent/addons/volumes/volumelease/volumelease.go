@@ -89,7 +89,8 @@ func New(directory *cluster.Directory, memory *resident.Keeper) *Service {
 // pairVoters returns this host's bond, and the voters of the leases of host if that is the only voter: itself, and during a
 // bond its standby too (rule V8 in package lease). Otherwise voters is nil.
 func pairVoters(c *cluster.Directory, host string) (bond lease.Bond, voters []string) {
-	pair, self := c.Pair.State(), c.Config.Node
+	pair := c.Pair.State()
+	self := c.Config.Node
 	if pair.Bond != 0 && pair.Leads == (host == self) && (host == self || host == pair.Partner.Node) {
 		return pair.Bond, union([]string{self, pair.Partner.Node})
 	}
