@@ -8,9 +8,9 @@ import (
 )
 
 // needsReport reports whether an old database has lasting writes that a client may have seen acknowledged, and that no
-// operator chose to roll back. ungatedTerm is a term in which this host may have answered without waiting for its
+// operator chose to roll back. ungatedTerms are those in which this host may have answered without waiting for its
 // standbys. acceptsLoss means that accept_lost_writes lets a master serve without its last writes.
-func needsReport(database lost.Kept, history []quorum.Change, ungatedTerm uint64, acceptsLoss bool) bool {
+func needsReport(database lost.Kept, history []quorum.Change, ungatedTerms []uint64, acceptsLoss bool) bool {
 	if !database.HasLostWrites() || offReport {
 		return false
 	}
@@ -30,7 +30,7 @@ func needsReport(database lost.Kept, history []quorum.Change, ungatedTerm uint64
 		return !neverAcknowledged || history[i].By != ""
 	}
 	// A takeover by the tiebreaker skips terms.
-	followsUngatedTerm := database.Term == ungatedTerm+1 || (i > 0 && history[i-1].Term == ungatedTerm)
+	followsUngatedTerm := slices.Contains(ungatedTerms, database.Term-1) || (i > 0 && slices.Contains(ungatedTerms, history[i-1].Term))
 	return followsUngatedTerm || !history[i].KeptLastingWrites()
 }
 

@@ -10,7 +10,7 @@ import (
 
 func TestIsLoss(t *testing.T) {
 	lossless := []string{lease.LosslessNote("n2")}
-	if !needsReport(lost.Kept{Term: 2, Common: 5, Head: 9}, []quorum.Change{{Term: 2, Holder: "n2", Notes: lossless}}, 1, false) {
+	if !needsReport(lost.Kept{Term: 2, Common: 5, Head: 9}, []quorum.Change{{Term: 2, Holder: "n2", Notes: lossless}}, []uint64{1, 7}, false) { // the later one must not hide it
 		t.Error("writes that left without the gate are no loss")
 	}
 	for _, c := range []struct {
@@ -37,7 +37,7 @@ func TestIsLoss(t *testing.T) {
 			{Term: 2, Common: 5, Head: 9, Rewound: true}: true,
 			{Term: 1, Common: 5, Head: 9}:                true,
 		} {
-			if needsReport(k, history, 0, false) != want {
+			if needsReport(k, history, nil, false) != want {
 				t.Errorf("%s, %+v: want %v", c.name, k, want)
 			}
 		}
@@ -58,7 +58,7 @@ func TestWritesUnderWay(t *testing.T) {
 	} {
 		c.change.Term, c.change.Holder = 2, "n2"
 		replica := lost.Kept{Term: 2, Common: 5, Head: 9, Rewound: c.rewound, UnderWay: true}
-		if needsReport(replica, []quorum.Change{c.change}, 0, c.acceptsLoss) != c.lost {
+		if needsReport(replica, []quorum.Change{c.change}, nil, c.acceptsLoss) != c.lost {
 			t.Errorf("%s: want %v", c.name, c.lost)
 		}
 	}

@@ -168,7 +168,7 @@ func (l *Ledger) recordDatabase(ctx context.Context, found lost.Found, database 
 	}
 	history := l.cluster.Quorum.State().History
 	aloneTerm := l.aloneTerm()
-	if !needsReport(database, history, max(l.ungatedTerm(), aloneTerm), l.cluster.Live.Load().AcceptLostWrites) {
+	if !needsReport(database, history, []uint64{l.ungatedTerm(), aloneTerm}, l.cluster.Live.Load().AcceptLostWrites) {
 		return nil
 	}
 	objects, err := l.kept.Count(ctx, found, database)
