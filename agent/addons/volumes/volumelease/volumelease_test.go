@@ -35,6 +35,7 @@ var hazards = map[string]func(*world){
 		w.tryMove("n2", "n3")
 	},
 	"volume note": func(w *world) {
+		w.pass(0) // The first lease needs only two voters, so n3 may have yet to save its note.
 		w.link(-1, "n2")
 		w.voters["n3"].saving <- struct{}{} // Its disk hangs.
 		w.stop()
