@@ -66,6 +66,7 @@ type agent struct {
 	status      *status.Reporter
 	ops         *ops.Handler
 	applied     appliedConfig
+	startRank   peer.Rank // in this host's certificate when the agent started
 
 	removed atomic.Pointer[membership.RemovedAgent] // nil unless this host was removed from its cluster
 }
@@ -199,10 +200,12 @@ func (a *agent) loadIdentity() (err error) {
 	return a.restrictConfig()
 }
 
-// restrictConfig drops the roles that a guest, or a host without durable storage, cannot have, and makes the result
+// restrictConfig drops the roles that a host cannot have by its rank, or without durable storage, and makes the result
 // the live configuration.
 func (a *agent) restrictConfig() error {
-	a.cluster.Config = a.restrictIfGuest(a.cluster.Config)
+	a.startRank = a.cluster.Identity.CertifiedRank()
+	a.cluster.IgnoresCandidate = a.cluster.Config.Candidate != nil && a.startRank < peer.Server
+	a.cluster.Config = a.restrictToRank(a.cluster.Config)
 	err := a.applyStorageLimits()
 	a.cluster.Live.Store(a.cluster.Config)
 	return err
@@ -326,6 +329,9 @@ func (a *agent) runComponents(ctx context.Context) error {
 		select {
 		case <-runCtx.Done(): // A component failed.
 		case <-ctx.Done():
+			a.prepareToStop(runCtx)
+		case <-a.awaitedPromotion():
+			a.cluster.Log.Warn("this host is a server now: the agent ends, and systemd starts it as a candidate")
 			a.prepareToStop(runCtx)
 		}
 		a.cluster.Log.Info("agent stops")

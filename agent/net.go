@@ -81,17 +81,18 @@ func (a *agent) gossipConfig(bindAddr string, keys [][]byte) gossip.Config {
 func (a *agent) portConfig(bindAddr string) peer.PortConfig {
 	mux := &a.registry.mux
 	return peer.PortConfig{
-		Identity: a.cluster.Identity,
-		Address:  net.JoinHostPort(bindAddr, strconv.Itoa(a.cluster.Config.Peer.Port)),
-		Handler:  mux,
-		Guests:   a.authorizeGuest,
-		Resolve:  a.cluster.Resolve,
-		Join:     mux.Port.Join,
-		Why:      mux.Port.Why,
-		Domains:  mux.Port.Domains,
-		Uploads:  mux.Port.Uploads,
-		Friend:   a.cluster.IsMemberAddr,
-		Log:      a.cluster.Log,
+		Identity:  a.cluster.Identity,
+		Address:   net.JoinHostPort(bindAddr, strconv.Itoa(a.cluster.Config.Peer.Port)),
+		Handler:   mux,
+		Authorize: a.authorize,
+		OfServers: func(path string) bool { return mux.Rights(path).Callee == peer.Server },
+		Resolve:   a.cluster.Resolve,
+		Join:      mux.Port.Join,
+		Why:       mux.Port.Why,
+		Domains:   mux.Port.Domains,
+		Uploads:   mux.Port.Uploads,
+		Friend:    a.cluster.IsMemberAddr,
+		Log:       a.cluster.Log,
 	}
 }
 

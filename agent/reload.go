@@ -92,7 +92,7 @@ func (a *agent) reload(ctx context.Context) {
 		return
 	}
 	needRestart := a.applied.reload(next)
-	next, _, _ = a.restrictToStorage(a.restrictIfGuest(next))
+	next, _, _ = a.restrictToStorage(a.restrictToRank(next))
 	applied, _ := a.cluster.Live.Load().Reload(next)
 	a.cluster.Live.Store(applied)
 	a.synchronous.ApplyConfig()

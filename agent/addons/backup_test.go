@@ -59,7 +59,7 @@ func stream(h *testcluster.Host, path string, body []byte) string {
 // TestBackupSchedule: a voter writes a backup when it gets a directory, on request, and when the next is due. All
 // members warn while that fails.
 func TestBackupSchedule(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	run(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		w.LengthenLease()
 		time.Sleep(30 * time.Minute) // of the wait for the full hour, while no agent runs
 		w.Found()

@@ -42,7 +42,7 @@ func getsBackupKey(h *testcluster.Host, public string) bool {
 
 // TestCandidatesGetBackupKeys has a key from before an upgrade, and a new one. n2 first runs when their host is gone.
 func TestCandidatesGetBackupKeys(t *testing.T) {
-	founded(t, "n1 n2 v3 v4 v5", func(t *testing.T, w *testcluster.World) {
+	founded(t, "n1 n2 v3+ v4+ v5", func(t *testing.T, w *testcluster.World) {
 		n1, n2, writer, other := w.Host("n1"), w.Host("n2"), w.Host("v3"), w.Host("v4")
 		n2.Shutdown()
 		writer.Shutdown()

@@ -61,7 +61,7 @@ func awaitExpectation(w *testcluster.World, old string) (version string) {
 // TestBackupsOutliveTheirWriter: the cluster remembers the last backup while its host is off, over a blackout, and when
 // the host has a new card or is removed.
 func TestBackupsOutliveTheirWriter(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+	founded(t, "n1 n2 v3+ m4+", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(4)
 		n1, n2, m4 := w.Host("n1"), w.Host("n2"), w.Host("m4")
 		noteBackup(m4, api.Backup{File: "last", At: time.Now()})
@@ -99,7 +99,7 @@ func TestBackupsOutliveTheirWriter(t *testing.T) {
 // TestOverdueBackup: a writer that is off is a problem of its own once a backup is overdue. Another writer ends that,
 // and one whose schedule was turned off is not missed.
 func TestOverdueBackup(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+	founded(t, "n1 n2 v3+ m4+", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(4)
 		n1, v3, m4 := w.Host("n1"), w.Host("v3"), w.Host("m4")
 		noteBackup(m4, api.Backup{File: "last", At: time.Now().Add(-27 * time.Hour)})
@@ -130,7 +130,7 @@ func TestOverdueBackup(t *testing.T) {
 
 // TestRequestedBackup: the status has the result of each request under its ID.
 func TestRequestedBackup(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	run(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		w.LengthenLease()
 		w.Found()
 		n1, v3 := w.Host("n1"), w.Host("v3")

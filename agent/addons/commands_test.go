@@ -73,6 +73,9 @@ var repeatedCommands = []struct {
 	{"rotate ca --finish", never},
 	{"rotate ca --cancel", never},
 	{"invite n9 --config DIR/nightly.yaml", always},
+	{"promote m4", once},
+	{"demote m4", once},
+	{"restrict --yes", never},
 	{"access create laptop -f DIR/laptop", once},
 	{"access revoke laptop", once},
 	{"notify add http://10.0.0.200/hook", once},
@@ -162,11 +165,11 @@ func (c console) wantChanged(line string, want bool) {
 	}
 }
 
-// TestRepeatedCommands runs each command twice in a row, on a host that has no copy of Raft's state.
+// TestRepeatedCommands runs each command twice in a row, on a server that does not vote.
 func TestRepeatedCommands(t *testing.T) {
-	founded(t, "n1 n2 v3 m4 m5", func(t *testing.T, w *testcluster.World) {
+	founded(t, "n1 n2 v3 m4 m5+", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(5)
-		w.Keyed(3)
+		w.Keyed()
 		_, stop := newOwner(w, "10.0.0.200")
 		defer stop()
 		n1, m5 := w.Host("n1"), w.Host("m5")

@@ -21,10 +21,11 @@ import (
 func TestDomains(t *testing.T) {
 	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(3)
-		w.Keyed(3)
+		w.Keyed()
 		home := slices.Clone(w.Hosts)
 		n1, n2, v3 := home[0], home[1], home[2]
-		school := newDomain(w, "school", testcluster.BehindNAT, "vs1", "ms2") // ms2 calls, and has no key of the CA
+		school := newDomain(w, "school", testcluster.BehindNAT, "vs1", "ms2")
+		school[0].MustOrder(api.Order{Verb: api.VerbPromote, To: "ms2"}) // It calls.
 		offerFiles(school[0], markedPage("Timetable"))
 		school[1].MustOrder(inviteDomain(n1, ""))
 		listForeign(w, 10*time.Second, "timetable.school", home...)

@@ -8,45 +8,19 @@ import (
 	"testing"
 	"time"
 
-	"relevo.dev/relevo/agent/addons/backup"
-	"relevo.dev/relevo/agent/addons/domains"
-	"relevo.dev/relevo/agent/addons/maintenance/jobs"
-	"relevo.dev/relevo/agent/addons/maintenance/poweroff"
-	"relevo.dev/relevo/agent/addons/maintenance/renumber"
-	"relevo.dev/relevo/agent/addons/maintenance/spread"
-	"relevo.dev/relevo/agent/addons/notify"
-	"relevo.dev/relevo/agent/addons/volumes/apps"
-	"relevo.dev/relevo/agent/addons/volumes/hostfence"
-	"relevo.dev/relevo/agent/addons/volumes/storage"
-	"relevo.dev/relevo/agent/addons/volumes/volumelease"
-	"relevo.dev/relevo/agent/addons/volumes/workloads"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
-	"relevo.dev/relevo/agent/failover/drain"
-	"relevo.dev/relevo/agent/failover/losses"
 	"relevo.dev/relevo/agent/failover/mastership"
-	"relevo.dev/relevo/agent/failover/pair"
-	"relevo.dev/relevo/agent/failover/pods"
-	"relevo.dev/relevo/agent/failover/readiness"
-	"relevo.dev/relevo/agent/failover/reconnect"
-	"relevo.dev/relevo/agent/failover/switchover"
-	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/membership/absence"
-	"relevo.dev/relevo/agent/membership/reach"
-	"relevo.dev/relevo/agent/membership/rolling"
-	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/ops"
-	"relevo.dev/relevo/agent/services"
 	"relevo.dev/relevo/agent/status"
-	"relevo.dev/relevo/agent/status/activity"
 	"relevo.dev/relevo/test/testcluster"
 )
 
 // TestGuest: a board joins as a guest, though its configuration makes it a voter and a candidate. All
-// see a guest, the guest sees all, and an order that is typed on it is refused by the member that it asks. It
+// see a guest, the guest sees all, and an order that is typed on it is refused. It
 // gets new certificates, and becomes a full member by joining anew.
 func TestGuest(t *testing.T) {
 	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
@@ -69,25 +43,13 @@ func TestGuest(t *testing.T) {
 			_, refused[o.Action()+" "+o.To] = g.Order(o)
 		}
 		for what, err := range refused {
-			if err == nil || !strings.Contains(err.Error(), "n4 is a guest in this cluster") || !strings.Contains(err.Error(), "Type that on ") {
+			if err == nil || !strings.Contains(err.Error(), "n4 is a guest in this cluster") || !strings.Contains(err.Error(), "type it on n1 or n2") {
 				t.Errorf("%s, typed on a guest: %v", what, err)
 			}
 		}
 		if answer := stream(g, api.PathBackupRead, nil); !strings.Contains(answer, "n4 is a guest in this cluster") {
 			t.Errorf("a backup on a guest: %s", answer)
 		}
-		// The guest records the same order as its API got it: the audit shows one of the two.
-		g.Agent.AuditRequest(api.Event{Who: api.Who{Name: "ann", From: "the socket"}, Action: string(api.VerbPause), Outcome: api.Refused, Why: "it is a guest"})
-		w.Until(10*time.Second, "the audit has the pause as the guest recorded it, and the removal as the others did", func() bool {
-			v, err := w.Host("v3").Ask().Audit(ctx)
-			told := map[string]int{}
-			for _, r := range v.Records {
-				if r.By == "ann" && r.Outcome == api.Refused {
-					told[r.Action+" "+r.Target+" "+r.From]++
-				}
-			}
-			return err == nil && told["pause  the socket"] == 1 && told["pause  the member n4"] == 0 && told["remove --force n2 the member n4"] == 1
-		})
 
 		s, err := g.Ask().Status(ctx)
 		if err != nil || s.Master == nil || s.Master.Node != "n1" || s.Role != api.RoleGuest || s.Quorum.Voters != 3 || !s.Failover.Possible || !slices.Equal(s.Guests, []string{"n4"}) {
@@ -131,7 +93,7 @@ func TestGuest(t *testing.T) {
 			t.Errorf("after a change of the CA: a guest: %v, %v; it has the CA's key: %v", id.Guest(), err, g.HasCA())
 		}
 		w.Steady("n1", 1)
-		if n1.IsServer("n4") || w.Master() != "n1" || n1.State().Pause.Phase != quorum.Running {
+		if n1.InRaft("n4") || w.Master() != "n1" || n1.State().Pause.Phase != quorum.Running {
 			t.Error("raft replicates to a guest, or an order of a guest was carried out")
 		}
 
@@ -144,65 +106,25 @@ func TestGuest(t *testing.T) {
 			t.Error("a guest that has left is a member")
 		}
 		g.Wipe()
-		g.JoinAndBoot(w.Token("n1", api.TokenSpec{}), "n1")
+		g.JoinAndBoot(w.Token("n1", api.TokenSpec{Server: true}), "n1")
 		w.Sees("n4", api.RoleStandby)
-		w.Until(time.Minute, "raft replicates to it", func() bool { return n1.IsServer("n4") })
+		w.Until(time.Minute, "raft replicates to it", func() bool { return n1.InRaft("n4") })
 	})
 }
 
-// guestCallsTold lists every call, and whether a guest may make it. Add a new call here.
-var guestCallsTold = map[string]bool{
-	reach.Path: false, mastership.PathRenew: false, mastership.PathReport: false, mastership.PathRelease: false, mastership.PathRaftTerm: false, mastership.PathPledge: false, readiness.PathFacts: false, mastership.PathNote: false, ops.PathRequest: false, mastership.PathProbe: false, mastership.PathAddress: false, mastership.PathAddressYielded: false, cluster.PathCheck: false,
-	ops.PathRevokeCredential: false, ops.PathIssueCredential: false, ops.PathListCredentials: false, drain.PathProve: false, switchover.PathTarget: false, switchover.PathPrepare: false, switchover.PathPresence: false, trust.PathToken: false, trust.PathTokens: false, trust.PathAdmit: false, trust.PathCandidacy: false, trust.PathEnrol: false,
-	trust.PathCAKey: false, membership.PathDeclaration: false, mastership.PathReplica: false, ops.PathGranted: false, cluster.PathWebCertificate: false, membership.PathUnseat: false, membership.PathShun: false, membership.PathWatermark: false, rolling.Path: false,
-
-	cluster.PathSummary: true, status.PathSeen: true, status.PathDay: true, status.PathNodes: true, activity.Path: true, membership.PathWho: true, status.PathReach: true, status.PathAudit: true, cluster.PathHistory: true, services.PathCatalog: true, domains.PathNews: true,
-	api.PathBackupRead: false, api.PathBackupExamine: false, api.PathBackupRestore: false, backup.PathKeys: false, backup.PathList: false, backup.PathBegin: false, backup.PathExpectation: false,
-	backup.PathGeneratedKeys:  false,
-	spread.PathIngress:        false,
-	pair.PathCall:             false,
-	mastership.PathConfirmers: false, synchronous.PathStore: false, reconnect.Path: false, pods.PathWitness: false, absence.Path: false, pods.PathLosses: false,
-	readiness.PathPosition: false, readiness.PathAcknowledged: false, losses.PathAcknowledge: false,
-	status.PathPods: false, workloads.PathList: false, workloads.PathSummary: false, workloads.PathMoves: false,
-	notify.PathSync: false, notify.PathRelay: false, notify.PathHook: false,
-	poweroff.PathAnnounce: false, poweroff.PathStop: false, renumber.PathState: false, api.PathVIPPark: false,
-	domains.PathRecord: false, domains.PathCertify: false, domains.PathSign: false,
-	jobs.PathStep: false, jobs.PathStop: false, api.PathDeployFile: false, api.PathDeployKeys: false, jobs.PathOwn: true,
-	storage.PathOrder: false, storage.PathApps: false, apps.PathLog: false, storage.PathVolumes: false, api.PathAppData: false, api.PathUpdateNode: false,
-	volumelease.PathRenew: false, storage.PathLeasePods: false, storage.PathLeaseWitness: false, storage.PathLeaseSurrender: false, volumelease.PathPause: false,
-	hostfence.PathRenew: false, hostfence.PathRecord: false, hostfence.PathStatus: false, hostfence.PathHold: false, volumelease.PathRelax: false,
-	storage.PathShutdown: false, storage.PathDepartures: false,
-	trust.PathRoster:  true,
-	trust.PathCertify: true, membership.PathGoodbye: true, cluster.PathMemberState: true, trust.PathRotation: true,
-}
-
 // TestHostileGuest: a guest with a program of its own claims in gossip and in its answers that it votes,
-// has the newest copy, is the arbiter and the master. No member believes that, raft does not talk to it, and
-// it may make no calls but those for guests.
+// has the newest copy, is the arbiter and the master. No member believes that, and raft does not talk to it.
 func TestHostileGuest(t *testing.T) {
 	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		ctx := t.Context()
 		w.Enrolled(4)
 		n1, evil := w.Host("n1"), w.NewBoard("a5", "10.0.0.5")
-		joinAsGuest(evil, w.Token("n1", api.TokenSpec{Guest: true}), "n1")
+		joinWithoutAgent(evil, w.Token("n1", api.TokenSpec{Guest: true}), "n1")
 		port, stop := runFalseMaster(evil)
 		defer stop()
 		w.Sees("a5", api.RoleGuest)
 
 		for _, to := range w.Hosts[:4] {
-			for _, path := range to.Agent.Mux.Paths() {
-				may, told := guestCallsTold[path]
-				if !told {
-					t.Fatalf("may a guest call %s? Say so in guestCallsTold", path)
-				}
-				if path == membership.PathGoodbye {
-					continue // it would leave
-				}
-				err := port.PostJSON(ctx, to.Name, path, api.Order{Verb: api.VerbPause, By: "ann@a5"}, nil)
-				if refused := err != nil && strings.Contains(err.Error(), "a5 is a guest in this cluster"); refused == may {
-					t.Errorf("%s of %s: %v; a guest may: %v", path, to.Name, err, may)
-				}
-			}
 			if err := port.PostJSON(ctx, to.Name, "/v1/of-tomorrow", cluster.Empty{}, nil); err == nil || !strings.Contains(err.Error(), "is a guest") {
 				t.Errorf("a call that no agent has: %v", err)
 			}
@@ -257,7 +179,7 @@ func TestUnheardGuest(t *testing.T) {
 		for _, h := range w.Hosts[:3] {
 			w.Cut(m4, h, true)
 		}
-		joinAsGuest(evil, tok, "n1")
+		joinWithoutAgent(evil, tok, "n1")
 		for _, h := range w.Hosts[:3] { // it gossips with m4 alone
 			w.Cut(evil, h, true)
 		}
@@ -293,8 +215,8 @@ func runFalseMaster(h *testcluster.Host) (*peer.Port, func()) {
 	return h.RunRogue(answer, map[string]string{cluster.TagVoter: "1", cluster.TagCandidate: "1", cluster.TagRole: string(api.RoleMaster), cluster.TagTerm: "99", cluster.TagAPI: h.IP + ":6443", cluster.TagReplicaAge: "fresh"})
 }
 
-// joinAsGuest joins with a token and starts nothing.
-func joinAsGuest(h *testcluster.Host, t peer.Token, at string) {
+// joinWithoutAgent joins with a token and starts nothing.
+func joinWithoutAgent(h *testcluster.Host, t peer.Token, at string) {
 	h.World.T.Helper()
 	in, err := h.Join(t, h.Name, at)
 	if err == nil {

@@ -135,7 +135,7 @@ func TestHostileMember(t *testing.T) {
 					t.Fatal(err)
 				}
 				resp.Body.Close()
-				if given := resp.StatusCode != http.StatusForbidden; given != want {
+				if given := resp.StatusCode != http.StatusServiceUnavailable; given != want {
 					t.Errorf("%s of n1 answers %s with %s", path, who, resp.Status)
 				}
 			}
@@ -149,9 +149,9 @@ func TestHostileMember(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		// Root on every member may give orders. The arbiter records them with their origin, since the
-		// member may not do so itself.
-		if err := rogue.Port().PostJSON(t.Context(), w.Host("n1").Arbiter(), ops.PathRequest, api.Order{Verb: api.VerbPause, By: "ann@m4"}, nil); err != nil {
+		// Root on every server may give orders. The arbiter records them with their origin, since the
+		// server may not do so itself.
+		if err := w.Host("n1").Port().PostJSON(t.Context(), w.Host("n1").Arbiter(), ops.PathRequest, api.Order{Verb: api.VerbPause, By: "ann@n1"}, nil); err != nil {
 			t.Fatal(err)
 		}
 		w.Until(10*time.Second, "the order is in the audit", func() bool {
@@ -161,17 +161,17 @@ func TestHostileMember(t *testing.T) {
 					return r.By == by && r.From == from && r.Action == action && r.Target == target && r.Outcome == api.Carried && r.Node != "m4"
 				})
 			}
-			return err == nil && has("ann", "the member m4", "pause", "") && has("an invitation", "", "join", "m4") && has("the founding of the cluster", "", "join", "n1")
+			return err == nil && has("ann", "the member n1", "pause", "") && has("an invitation", "", "join", "m4") && has("the founding of the cluster", "", "join", "n1")
 		})
 		// An order of a person there is recorded by both, and shown once.
-		if _, err := rogue.Ask().Do(t.Context(), api.Order{Verb: api.VerbAcknowledge, By: "bob"}); err != nil {
+		if _, err := w.Host("n1").Ask().Do(t.Context(), api.Order{Verb: api.VerbAcknowledge, By: "bob"}); err != nil {
 			t.Fatal(err)
 		}
-		rogue.Agent.AuditRequest(api.Event{Who: api.Who{Name: "bob", From: "the socket"}, Action: string(api.VerbAcknowledge), Outcome: api.Carried}) // as its API records it
+		w.Host("n1").Agent.AuditRequest(api.Event{Who: api.Who{Name: "bob", From: "the socket"}, Action: string(api.VerbAcknowledge), Outcome: api.Carried}) // as its API records it
 		w.Until(10*time.Second, "the audit shows it once", func() bool {
 			v, err := w.Host("n2").Ask().Audit(t.Context())
 			told := slices.DeleteFunc(v.Records, func(r api.AuditRecord) bool { return r.Action != string(api.VerbAcknowledge) })
-			return err == nil && len(told) == 1 && told[0].Node == "m4" && told[0].From == "the socket"
+			return err == nil && len(told) == 1 && told[0].Node == "n1" && told[0].From == "the socket"
 		})
 	})
 }
@@ -217,7 +217,7 @@ func TestRaftIntruder(t *testing.T) {
 func TestLiar(t *testing.T) {
 	founded(t, "n1 n2 v3 m0 m4", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(5)
-		w.Keyed(3)
+		w.Keyed()
 		n1, m0, m4 := w.Host("n1"), w.Host("m0"), w.Host("m4")
 		m0.Crash()
 		old, err := n1.Agent.Trust.HandleRoster(t.Context(), "m0", trust.RosterRequest{})
@@ -258,12 +258,12 @@ func TestLiar(t *testing.T) {
 func runLiar(h *testcluster.Host, old cluster.SignedRoster) func() {
 	h.World.T.Helper()
 	mux := &rpc.Mux{}
-	rpc.Handle(mux, trust.PathRoster, func(context.Context, string, trust.RosterRequest) (cluster.SignedRoster, error) { return old, nil })
-	rpc.Handle(mux, cluster.PathMemberState, func(context.Context, string, cluster.Empty) (cluster.MemberState, error) {
+	rpc.Handle(mux, trust.PathRoster, rpc.Anybody, func(context.Context, string, trust.RosterRequest) (cluster.SignedRoster, error) { return old, nil })
+	rpc.Handle(mux, cluster.PathMemberState, rpc.Anybody, func(context.Context, string, cluster.Empty) (cluster.MemberState, error) {
 		return cluster.MemberState{Arbiter: h.Name}, nil
 	})
-	rpc.Handle(mux, trust.PathEnrol, func(context.Context, string, trust.EnrolRequest) (cluster.Empty, error) { return cluster.Empty{}, nil })
-	rpc.Handle(mux, membership.PathWho, func(context.Context, string, membership.WhoRequest) (membership.WhoReply, error) {
+	rpc.Handle(mux, trust.PathEnrol, rpc.Anybody, func(context.Context, string, trust.EnrolRequest) (cluster.Empty, error) { return cluster.Empty{}, nil })
+	rpc.Handle(mux, membership.PathWho, rpc.Anybody, func(context.Context, string, membership.WhoRequest) (membership.WhoReply, error) {
 		return membership.WhoReply{Alive: true, Address: h.IP, Machine: "ff"}, nil
 	})
 	_, stop := h.RunRogue(mux, map[string]string{cluster.TagVoter: "1"})

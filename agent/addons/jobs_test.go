@@ -115,7 +115,7 @@ func jobEnds(h *testcluster.Host, state api.JobState, says string) {
 // TestJobs: one job runs at a time. It outlives the power cut of a board and of its leader, and ends at a step
 // that fails, at a board that stays away, and when a person says so.
 func TestJobs(t *testing.T) {
-	run(t, "v1 v2 v3", func(t *testing.T, w *testcluster.World) {
+	run(t, "v1 v2+ v3+", func(t *testing.T, w *testcluster.World) {
 		w.Start()
 		w.Enrolled(3)
 		v1, v2, v3 := w.Host("v1"), w.Host("v2"), w.Host("v3")

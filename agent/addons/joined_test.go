@@ -19,7 +19,7 @@ func TestCallAfterJoin(t *testing.T) {
 		n1.Adopt(7)
 		n1.Boot()
 		w.Until(time.Minute, "n1 is the master", func() bool { return w.Master() == "n1" && n1.IsArbiter() })
-		token := w.Token("n1", api.TokenSpec{Uses: 2})
+		token := w.Token("n1", api.TokenSpec{Uses: 2, Server: true})
 		m2.JoinAndBoot(token, "n1")
 		w.Until(time.Minute, "m2 has the roster", func() bool { return m2.Roster().Version == n1.Roster().Version })
 		m3.JoinAndBoot(token, "n1")

@@ -32,7 +32,7 @@ func TestNotifySenderDies(t *testing.T) {
 			t.Fatalf("%q sends", sender)
 		}
 		v3.InstallHook()
-		v3.MustOrder(api.Order{Verb: api.VerbNotifyAdd, Notify: &api.NotifySpec{URL: "http://" + o.ip + "/ping", Heartbeat: true}})
+		n1.MustOrder(api.Order{Verb: api.VerbNotifyAdd, Notify: &api.NotifySpec{URL: "http://" + o.ip + "/ping", Heartbeat: true}})
 		n1.Crash()
 		n := o.gets(time.Minute, `^critical \[home\] n1 failed, and n2 took over after \d+ s\n`, "Hosts unreachable now: n1", "Also: if n2 fails, Kubernetes stays down", "n2 is master")
 		pings := len(o.At("/ping"))
@@ -119,7 +119,7 @@ func TestNotifyAPIDownAfterBoot(t *testing.T) {
 }
 
 func TestNotifyNoQuorum(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
+	notified(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World, o *owner) {
 		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
 		n1.Crash()
 		n2.Crash()
@@ -234,7 +234,7 @@ func TestNotifyPlanned(t *testing.T) {
 
 // TestNotifyTargetDown: its messages outlive the sender, and take another host's route if they must.
 func TestNotifyTargetDown(t *testing.T) {
-	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
+	notified(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World, o *owner) {
 		n1, v3 := w.Host("n1"), w.Host("v3")
 		second, stop := newOwner(w, "10.0.0.201")
 		defer stop()
@@ -279,28 +279,29 @@ func TestNotifyWrongClock(t *testing.T) {
 	})
 }
 
-// TestNotifyNewHosts: a new member gets the targets, and a guest does not.
+// TestNotifyNewHosts: a new member that may vote gets the targets. One that may not, and a guest, do not.
 func TestNotifyNewHosts(t *testing.T) {
 	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
-		member, guest := w.NewBoard("m4", "10.0.0.4"), w.NewBoard("m5", "10.0.0.5")
+		member, guest, worker := w.NewBoard("v4", "10.0.0.4"), w.NewBoard("m5", "10.0.0.5"), w.NewBoard("m6", "10.0.0.6")
+		worker.JoinAndBoot(w.Token("n2", api.TokenSpec{}), "n1")
 		member.JoinAndBoot(w.Token("n2", api.TokenSpec{}), "n1")
 		guest.JoinAndBoot(w.Token("n2", api.TokenSpec{Guest: true}), "n1")
 		o.getsNothing(time.Minute)
-		for h, want := range map[*testcluster.Host]bool{member: true, guest: false} {
+		for h, want := range map[*testcluster.Host]bool{member: true, guest: false, worker: false} {
 			if _, err := os.Stat(filepath.Join(h.Dir, "notify.json")); (err == nil) != want {
 				t.Errorf("the targets on %s: %v", h.Name, err)
 			}
 		}
 		guest.RefusesOrder(api.Order{Verb: api.VerbNotifyTest}, "is a guest")
-		if done := member.MustOrder(api.Order{Verb: api.VerbNotifyAdd, Notify: o.spec()}); !strings.Contains(done.Text, "exists already") {
-			t.Error(done.Text)
+		if list := targetsOf(worker); len(list.Targets) != 1 || list.Sender != "n1" {
+			t.Errorf("the worker lists %+v", list)
 		}
 		guest.Shutdown()
 		o.getsNothing(2 * time.Minute)
 		for _, name := range []string{"n1", "n2", "v3"} {
 			w.Host(name).Crash()
 		}
-		o.gets(3*time.Minute, "^critical .*Kubernetes is down", "Seen from m4")
+		o.gets(3*time.Minute, "^critical .*Kubernetes is down", "Seen from v4")
 	})
 }
 

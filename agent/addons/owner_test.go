@@ -42,7 +42,7 @@ func notified(t *testing.T, names string, f func(t *testing.T, w *testcluster.Wo
 		w.Enrolled(len(w.Hosts))
 		o, stop := newOwner(w, "10.0.0.200")
 		defer stop()
-		o.subscribe(w.Hosts[len(w.Hosts)-1])
+		o.subscribe(w.Hosts[min(1, len(w.Hosts)-1)])
 		o.getsNothing(alert.StartupTime + 10*time.Second)
 		f(t, w, o)
 	})

@@ -47,7 +47,7 @@ func powerOffAll(h *testcluster.Host) api.Job {
 // TestPoweroff: the standbys lag when the command starts, and any one host stays dead afterwards.
 func TestPoweroff(t *testing.T) {
 	for _, c := range []struct{ hosts, on, dead string }{
-		{"n1 n2 n3", "n1", "n1"}, {"n1 n2 v3", "n2", "n1"}, {"n1 n2 v3", "v3", "n2"}, {"n1 n2 v3 m4", "m4", "v3"},
+		{"n1 n2 n3", "n1", "n1"}, {"n1 n2 v3", "n2", "n1"}, {"n1 n2 v3+", "v3", "n2"}, {"n1 n2 v3 m4+", "m4", "v3"},
 	} {
 		t.Run("on "+c.on+" without "+c.dead, func(t *testing.T) {
 			founded(t, c.hosts, func(t *testing.T, w *testcluster.World) {
@@ -121,7 +121,7 @@ func TestPoweroffDeadHost(t *testing.T) {
 
 // TestPoweroffBusyCard: the first read of the stopped datastore takes too long.
 func TestPoweroffBusyCard(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	founded(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(3)
 		busy := make(chan struct{})
 		w.Host("n1").HangDisk(busy)
@@ -155,7 +155,7 @@ func TestPoweroffRefused(t *testing.T) {
 }
 
 func TestNewestDataWinsAfterPoweroff(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	run(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		w.StartReplicating()
 		putBack := w.Host("n1").Image()
 		last := w.WriteReplicated()

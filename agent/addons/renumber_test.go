@@ -78,11 +78,11 @@ func TestVIPSet(t *testing.T) {
 // TestVIPDeferred: a stored move starts only when the host has another address.
 func TestVIPDeferred(t *testing.T) {
 	renumbered(t, func(t *testing.T, w *testcluster.World) {
-		m4 := w.Host("m4")
-		for jobs, own := range []string{m4.IP, "10.9.0.4"} {
-			m4.Shutdown()
-			markMove(m4, plan.Marker{Next: plan.Deferred{Address: nextVIP, By: "ann", Own: own}})
-			m4.Boot()
+		n2 := w.Host("n2")
+		for jobs, own := range []string{n2.IP, "10.9.0.4"} {
+			n2.Shutdown()
+			markMove(n2, plan.Marker{Next: plan.Deferred{Address: nextVIP, By: "ann", Own: own}})
+			n2.Boot()
 			time.Sleep(2 * time.Minute)
 			if got := addonsOf(w.Host("n1")).steps.count(plan.Restart); got != jobs {
 				t.Errorf("stored at %s: %d moves, want %d", own, got, jobs)

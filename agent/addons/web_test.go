@@ -84,7 +84,7 @@ func (b tab) login(link string) tab {
 // TestWebSessions: a link works once and for ten minutes, and its session may do what its role allows until
 // it ends.
 func TestWebSessions(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	run(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		w.LengthenLease()
 		w.Found()
 		w.Ready("n1", 1)
@@ -135,7 +135,7 @@ func TestWebSessions(t *testing.T) {
 }
 
 func TestSecondLoginRevokesTheFirst(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	founded(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		w.Ready("n1", 1)
 		v3 := w.Host("v3")
 		b := newTab(t, v3)
@@ -153,9 +153,9 @@ func TestSecondLoginRevokesTheFirst(t *testing.T) {
 
 // TestWebElsewhere: a session goes on with another agent, without a quorum, and at the page of another board.
 func TestWebElsewhere(t *testing.T) {
-	founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+	founded(t, "n1 n2 v3+ m4+", func(t *testing.T, w *testcluster.World) {
 		w.Ready("n1", 1)
-		m4 := w.Host("m4") // has neither the CA's key nor the accesses
+		m4 := w.Host("m4") // has no vote
 		b := newTab(t, m4)
 		b = b.login(b.link(m4, "kitchen", api.Viewer))
 		b.want("status", "", 200, `"node":"m4","version"`)
@@ -167,7 +167,8 @@ func TestWebElsewhere(t *testing.T) {
 		other.want("status", "", 200, `"node":"v3","version"`)
 		w.Host("v3").Crash()
 		time.Sleep(time.Minute)
-		b.want("status", "", 503, "cannot check")
+		b.want("status", "", 200, `"node":"m4","version"`)
+		m4.Crash()
 		w.Host("n2").Boot() // the first after a power cut does not trust its log at once
 		other.send("status", "")
 		other.want("status", "", 503, "does not know it yet")
@@ -176,7 +177,7 @@ func TestWebElsewhere(t *testing.T) {
 
 // TestWebLoginAgain: a link is not used up while the voters cannot agree on its access.
 func TestWebLoginAgain(t *testing.T) {
-	founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	founded(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		b := newTab(t, w.Host("v3"))
 		link := b.link(w.Host("v3"), "kitchen", api.Viewer)
 		w.Host("n1").Crash()

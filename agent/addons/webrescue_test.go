@@ -164,7 +164,7 @@ func TestPhoneRecoversPair(t *testing.T) {
 
 // TestPhoneForcesFailover: the plan changes nothing, and holds only while the master is away.
 func TestPhoneForcesFailover(t *testing.T) {
-	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	run(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
 		n2.Config.Candidate.Never = true
 		n1.Adopt(100)

@@ -117,6 +117,13 @@ const (
 	CodeCAWaits         Code = "ca-waits"
 )
 
+// The rights of hosts.
+const (
+	CodeUnrestricted     Code = "unrestricted"
+	CodeKeyExposed       Code = "key-exposed"
+	CodeCandidateIgnored Code = "candidate-ignored"
+)
+
 // A future failover.
 const (
 	CodePaused                Code = "paused"

@@ -197,7 +197,7 @@ type K3sKeys struct {
 	Key  []byte         `json:"key,omitempty"`
 }
 
-// K3sKeys asks the master for the keys of a purpose. Only root on a member may.
+// K3sKeys asks the master for the keys of a purpose. Only root on a server may; a member gets [ForNode] during its deployment.
 func (c *Client) K3sKeys(ctx context.Context, purpose string) (k K3sKeys, err error) {
 	answer, err := c.Stream(ctx, PathDeployKeys, map[string][]string{ParamFor: {purpose}}, nil)
 	if err != nil {

@@ -46,6 +46,12 @@ const (
 	// VerbReplace lets the host with Key take the place of the member To, whose certificates
 	// then end. That host joins with an invitation.
 	VerbReplace Verb = "replace"
+	// VerbPromote makes the member To a server: it gets the CA's key, and may be a candidate.
+	VerbPromote Verb = "promote"
+	// VerbDemote makes the server To a member.
+	VerbDemote Verb = "demote"
+	// VerbRestrict demotes the hosts of an upgraded cluster that need not be servers, and changes the CA.
+	VerbRestrict Verb = "restrict"
 	// VerbRecover makes the asked host the only voter after most of the others are lost for
 	// good. To names the lost ones, separated by commas.
 	VerbRecover Verb = "recover"
@@ -67,6 +73,8 @@ type Order struct {
 	DryRun bool `json:"dry_run,omitempty"`
 	// Key is for VerbReplace: the SHA-256 of a public key.
 	Key []byte `json:"key,omitempty"`
+	// Server is for VerbReplace: the invitation is a server's.
+	Server bool `json:"server,omitempty"`
 	// By names the person as the command line knows it: with sudo the agent only sees root.
 	By string `json:"by,omitempty"`
 	// Token is for VerbTokenCreate; nil = the defaults.
@@ -113,7 +121,7 @@ type Done struct {
 	Term uint64 `json:"term"`           // the newest term before the order
 	// Unchanged means that all was as the order asks already.
 	Unchanged bool `json:"unchanged,omitempty"`
-	// Plan is set for VerbSwitchover, VerbRecover and the dry run of a forced VerbFailover.
+	// Plan is set for VerbSwitchover, VerbRecover, VerbRestrict and the dry run of a forced VerbFailover.
 	Plan *Plan `json:"plan,omitempty"`
 	// Verified is set for VerbVerify, by node.
 	Verified []Verification `json:"verified,omitempty"`

@@ -14,11 +14,17 @@ type TokenSpec struct {
 	Replace bool `json:"replace,omitempty"`
 	// Guest makes the host that joins a guest: it sees the cluster and decides nothing in it.
 	Guest bool `json:"guest,omitempty"`
+	// Server makes the host that joins a server. With Replace it is one anyway if the former host was.
+	Server bool `json:"server,omitempty"`
+	// Setup makes the token end with the first deployment.
+	Setup bool `json:"setup,omitempty"`
 
 	// The voters keep these fields. The command line leaves them empty.
-	ID  string `json:"id,omitempty"`
-	Key []byte `json:"key,omitempty"`
-	CA  string `json:"ca,omitempty"` // fingerprint of the CA that the token names
+	ID        string    `json:"id,omitempty"`
+	Key       []byte    `json:"key,omitempty"`
+	CA        string    `json:"ca,omitempty"` // fingerprint of the CA that the token names
+	Until     time.Time `json:"until,omitzero"`
+	Signature []byte    `json:"signature,omitempty"`
 }
 
 // Tokens lists the tokens that let hosts join, also the ended ones; newest first.
@@ -26,8 +32,11 @@ type Tokens struct {
 	Tokens []Token `json:"tokens"`
 }
 
-// TokenRevoked is the [Token.State] of a token that was revoked.
-const TokenRevoked = "revoked"
+// Values of [Token.State].
+const (
+	TokenGood    = "good"
+	TokenRevoked = "revoked"
+)
 
 // Token describes one token. Its secret is not stored anywhere.
 type Token struct {
@@ -38,7 +47,9 @@ type Token struct {
 	Used    int       `json:"used"`
 	Node    string    `json:"node,omitempty"`
 	Replace bool      `json:"replace,omitempty"`
-	Guest   bool      `json:"guest,omitempty"` // hosts join as guests
+	Guest   bool      `json:"guest,omitempty"`  // hosts join as guests
+	Server  bool      `json:"server,omitempty"` // hosts join as servers
+	Setup   bool      `json:"setup,omitempty"`  // it ends with the first deployment
 	By      string    `json:"by,omitempty"`
 	At      time.Time `json:"at"` // when it was made
 }

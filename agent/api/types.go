@@ -301,8 +301,9 @@ type Member struct {
 	Voter   bool   `json:"voter"` // in the raft configuration
 	// Reserve means that it may vote and has no vote: it gets one when another voter is needed.
 	Reserve   bool   `json:"reserve,omitempty"`
-	Arbiter   bool   `json:"arbiter"`   // leads the voters
-	Candidate bool   `json:"candidate"` // can run a control plane
+	Arbiter   bool   `json:"arbiter"`          // leads the voters
+	Candidate bool   `json:"candidate"`        // can run a control plane
+	Server    bool   `json:"server,omitempty"` // root there is an admin
 	Version   string `json:"version,omitempty"`
 	// Since is when this agent saw the member change to Status.
 	Since time.Time `json:"since,omitzero"`

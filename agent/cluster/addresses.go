@@ -78,8 +78,7 @@ func (d *Directory) PeerAddrs() []string {
 	}
 	for _, m := range d.Pool.Members() {
 		addr, err := d.Resolve(m.Node)
-		// A guest does not know what a credential permits, so it cannot serve the credential's user.
-		if err == nil && len(addrs) < maxCredentialAddrs && !d.Port.Guest(m.Node) {
+		if err == nil && len(addrs) < maxCredentialAddrs && d.IsServer(m.Node) { // no other host carries out orders
 			add(addr)
 		}
 	}
@@ -89,14 +88,14 @@ func (d *Directory) PeerAddrs() []string {
 	return addrs
 }
 
-// VoterAddrs lists the peer ports of other members that are alive and gossip that they vote.
-func (d *Directory) VoterAddrs() (addrs []string) {
-	for _, node := range d.gossipedVoters() {
+// SignerAddrs lists the peer ports of [Directory.Signers].
+func (d *Directory) SignerAddrs() (addrs []string) {
+	for _, node := range d.Signers(false) {
 		if addr, err := d.Resolve(node); err == nil {
 			addrs = append(addrs, addr)
 		}
 	}
-	return addrs[:min(len(addrs), maxListedMembers)]
+	return addrs
 }
 
 // GossipAddrs lists the gossip ports of the members that are alive, this host's first.

@@ -5,10 +5,9 @@ import (
 	"fmt"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/cluster/peer"
 )
 
-// PathWebCertificate is the call that has the arbiter sign a certificate for browsers.
+// PathWebCertificate is the call that has another server sign a certificate for browsers.
 const PathWebCertificate = "/v1/web/certificate"
 
 // WebCertificateRequest is the message of PathWebCertificate.
@@ -20,16 +19,15 @@ type WebCertificateRequest struct {
 // CertifyPage signs the key of a web server for some local names and addresses. A host with the CA's key signs by
 // itself, since people need the web UI most when there is no quorum.
 func (d *Directory) CertifyPage(ctx context.Context, key api.PageKey, hosts []string) (api.PageCertificate, error) {
-	request := WebCertificateRequest{PageKey: key, Hosts: hosts}
-	if peer.HasAuthority(d.Config.Peer.PKIDir) {
-		return d.HandleWebCertificate(ctx, d.Config.Node, request)
+	if err := d.RequireServer(); err != nil {
+		return api.PageCertificate{}, err
 	}
-	return CallArbiter(ctx, d.Arbiter, PathWebCertificate, request, d.HandleWebCertificate)
+	return CallSigner(ctx, d, PathWebCertificate, WebCertificateRequest{PageKey: key, Hosts: hosts}, d.HandleWebCertificate)
 }
 
 // HandleWebCertificate signs a certificate for browsers with the key of the cluster's CA, which this host must have.
 func (d *Directory) HandleWebCertificate(_ context.Context, _ string, request WebCertificateRequest) (api.PageCertificate, error) {
-	ca, err := peer.LoadAuthority(d.Config.Peer.PKIDir)
+	ca, err := d.Authority()
 	if err != nil {
 		return api.PageCertificate{}, fmt.Errorf("%s cannot sign a certificate for browsers: %w", d.Config.Node, err)
 	}

@@ -40,12 +40,14 @@ type Directory struct {
 	// Simulated is set in the demo and in tests: the hardware and Kubernetes are simulated, not this host's.
 	Simulated bool
 
-	Identity      *peer.Identity             // this host's certificate, and the CAs that it trusts
-	Machine       uint64                     // identifies the hardware, so it differs on a clone of the SD card
-	Founder       bool                       // at the agent's start, this host was marked to found the cluster
-	VolatileState bool                       // the agent's files are lost at each boot, so this host stays out of raft
-	InMemory      *api.Finding               // explains the roles dropped since their files are in RAM; nil = none
-	Addr          atomic.Pointer[netip.Addr] // this host's current address for the other members
+	Identity *peer.Identity // this host's certificate, and the CAs that it trusts
+	Machine  uint64         // identifies the hardware, so it differs on a clone of the SD card
+	Founder  bool           // at the agent's start, this host was marked to found the cluster
+	// IgnoresCandidate means that the configuration makes this host a candidate, and its certificate does not allow that.
+	IgnoresCandidate bool
+	VolatileState    bool                       // the agent's files are lost at each boot, so this host stays out of raft
+	InMemory         *api.Finding               // explains the roles dropped since their files are in RAM; nil = none
+	Addr             atomic.Pointer[netip.Addr] // this host's current address for the other members
 
 	Pool          *gossip.Pool   // gossip
 	Port          *peer.Port     // calls between members

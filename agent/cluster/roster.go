@@ -19,6 +19,7 @@ type Roster struct {
 	Removed []quorum.Removed   `json:"removed,omitempty"`
 	Gossip  quorum.GossipKeys  `json:"gossip,omitzero"`
 	CA      quorum.Authorities `json:"ca,omitzero"`
+	Exposed []string           `json:"exposed,omitempty"`
 }
 
 // SignedRoster holds a roster as JSON with the signatures of the cluster's CAs. It has two signatures while the
@@ -40,6 +41,7 @@ func RosterOf(t quorum.Trust) Roster {
 		Removed: t.Removed,
 		Gossip:  t.Gossip,
 		CA:      t.CA,
+		Exposed: t.Exposed,
 	}
 }
 
@@ -51,6 +53,7 @@ func (r Roster) Trust() quorum.Trust {
 		Removed: r.Removed,
 		Gossip:  r.Gossip,
 		CA:      r.CA,
+		Exposed: r.Exposed,
 	}
 }
 
@@ -70,12 +73,10 @@ func (d *Directory) SetRoster(r Roster) {
 
 // Rules converts the roster to the rules by which the peer port verifies certificates.
 func (r Roster) Rules() (peer.Rules, error) {
-	rules := peer.Rules{Keys: map[string][]byte{}, Removed: map[string]bool{}, RemovedKeys: map[string][]byte{}, Guests: map[string]bool{}}
+	rules := peer.Rules{Keys: map[string][]byte{}, Removed: map[string]bool{}, RemovedKeys: map[string][]byte{}, Ranks: map[string]peer.Rank{}}
 	for _, m := range r.Members {
 		rules.Keys[m.Node] = m.Key
-		if m.Guest {
-			rules.Guests[m.Node] = true
-		}
+		rules.Ranks[m.Node] = RankOf(m.Guest, m.Rank)
 	}
 	for _, removed := range r.Removed {
 		rules.Removed[removed.Node] = true

@@ -80,8 +80,8 @@ func (d *Directory) VoterNames() (names []string) {
 	return names
 }
 
-// IsServer reports whether node is in raft's configuration: it votes, or is a candidate.
-func (d *Directory) IsServer(node string) bool {
+// InRaft reports whether node is in raft's configuration: it votes, or is a candidate.
+func (d *Directory) InRaft(node string) bool {
 	_, found := d.findServer(node)
 	return found
 }
@@ -150,7 +150,7 @@ func (d *Directory) Follow(ctx context.Context, uri string) (*http.Response, err
 	if err != nil {
 		return nil, err
 	}
-	return d.Port.Do(master, req)
+	return d.Port.Do(master, req) // It refuses a host that is no server, whomever the arbiter names.
 }
 
 // isMaster reports whether node holds the term and has not released it.

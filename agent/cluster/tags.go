@@ -1,11 +1,14 @@
 package cluster
 
 import (
+	"maps"
+	"slices"
 	"strconv"
 	"sync"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/health"
 )
@@ -37,6 +40,7 @@ const (
 	TagAbsence       = "g"  // its planned Absence
 	TagProcess       = "i"  // differs with each start of the agent
 	TagDomains       = "d"  // digests of its peerings, and of its lists from other domains
+	TagServer        = "j"  // it is a server of a restricted cluster
 	TagIngress       = "u"  // it has a pod of the ingress that serves; package spread sets it
 
 	TagDiskFailed = "e" // see DiskFailed
@@ -116,6 +120,9 @@ func (d *Directory) buildTags() map[string]string {
 	if d.Config.Candidate != nil {
 		tags[TagCandidate] = "1"
 	}
+	if d.Identity != nil && d.Identity.Restricted() && d.Identity.Rank() == peer.Server {
+		tags[TagServer] = "1"
+	}
 	if d.WantsVote() {
 		tags[TagVoter] = "1"
 	}
@@ -146,16 +153,37 @@ func (d *Directory) MachineTag() string { return strconv.FormatUint(d.Machine, 1
 // guestTags lists what a guest may say of itself.
 var guestTags = []string{TagVersion, TagRelease, TagPeerPort, TagMachine, TagHealth, TagCatalog, TagCloudy, TagTrust, TagNotify, TagAbsence}
 
-// TrimTags reduces a guest's tags to guestTags and the role of a guest. It returns the tags of other members unchanged.
+// serverTags lists what only a server may say of itself.
+var serverTags = []string{TagServer, TagCandidate, TagAPI, TagReplicaAge, TagBackupKeys}
+
+// TrimTags drops the tags that a host's rank does not allow. A guest keeps only guestTags, and the role of a guest.
 func (d *Directory) TrimTags(node string, tags map[string]string) map[string]string {
-	if !d.Port.Guest(node) {
+	switch d.Port.Rank(node) {
+	case peer.Server:
 		return tags
+	case peer.Member:
+		return withoutServerTags(tags)
 	}
 	trimmed := map[string]string{TagRole: string(api.RoleGuest)}
 	for _, key := range guestTags {
 		if v, ok := tags[key]; ok {
 			trimmed[key] = v
 		}
+	}
+	return trimmed
+}
+
+func withoutServerTags(tags map[string]string) map[string]string {
+	claimsRole := tags[TagRole] == string(api.RoleMaster) || tags[TagRole] == string(api.RoleStandby)
+	if !claimsRole && !slices.ContainsFunc(serverTags, func(key string) bool { return tags[key] != "" }) {
+		return tags
+	}
+	trimmed := maps.Clone(tags)
+	for _, key := range serverTags {
+		delete(trimmed, key)
+	}
+	if claimsRole {
+		trimmed[TagRole] = string(api.RoleMember)
 	}
 	return trimmed
 }

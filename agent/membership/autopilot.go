@@ -135,6 +135,9 @@ func (m *Manager) PlanInput(servers []quorum.Server, members []gossip.Member, si
 				}
 			}
 			p.WantsVoteSoon = p.WantsVoteSoon && !p.WantsVoter
+			p.Candidate = p.Candidate && m.cluster.IsServer(other.Node)
+			enrolled, _ := roster.Trust().Member(other.Node)
+			p.Signs = enrolled.Rank == quorum.RankServer && other.Tags[cluster.TagVolatileState] == ""
 			// A member whose release is too old gets no new duty. Taking one away could cost the quorum.
 			if isServer, votes := serverOf(servers, other.Node); !votes && cluster.IsTooOld(other) {
 				p = quorum.Peer{Node: other.Node, Candidate: p.Candidate && isServer, StableFor: stable}

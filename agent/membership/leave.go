@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -112,29 +111,27 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 	case away == nil:
 		d.Text = m.node + " has left" + warning
 	case !heard:
-		d.Text = fmt.Sprintf("%s has left, but none of the %d other members heard it: they take it for lost until somebody runs `relevo remove %[1]s` on one of them%[3]s", m.node, others, warning)
+		d.Text = fmt.Sprintf("%s has left, but none of the %d other members heard it: they take it for lost until somebody runs `relevo remove %[1]s` on a server%[3]s", m.node, others, warning)
 	case away.Unconfirmed:
-		d.Text = fmt.Sprintf("%s has left%s. It stays away. Its name is taken until somebody runs `relevo remove %[1]s` on another member%[3]s", m.node, votes, warning)
+		d.Text = fmt.Sprintf("%s has left%s. It stays away. Its name is taken until somebody runs `relevo remove %[1]s` on a server%[3]s", m.node, votes, warning)
 	default:
 		d.Text = fmt.Sprintf("%s has left%s. It stays away, also after a restart, and another host may take its name; %s%s", m.node, votes, away.advice(), warning)
 	}
 	return d, heard, away, nil
 }
 
-// othersHaveCAKey reports whether the arbiter has the CA's key. Then this host, which leaves, may delete its
-// own.
+// othersHaveCAKey reports whether another server has the CA's key. Then this host, which leaves, may delete its own.
 func (m *Manager) othersHaveCAKey(ctx context.Context) bool {
-	if m.cluster.Arbiter.Await(ctx) != nil { // it may have been this host until now
-		return false
-	}
-	arbiter := cmp.Or(m.cluster.Quorum.Leader(), m.cluster.FindArbiter(ctx))
-	return arbiter != "" && arbiter != m.node && m.trust.HasCAKey(ctx, arbiter)
+	return slices.ContainsFunc(m.cluster.Signers(false), func(node string) bool { return m.trust.HasCAKey(ctx, node) })
 }
 
 // MayLeave returns nil if the others can replace this host, else the reason why not.
 func (m *Manager) MayLeave() error {
 	if s := m.cluster.Quorum.State(); s.Pause.Phase != quorum.Running && s.Holder == m.node && !s.Released {
 		return fmt.Errorf("%s is the master, and the cluster is %s, so nobody would take over: `relevo resume` first", m.node, s.Pause.Phase)
+	}
+	if t := m.cluster.Roster().Trust(); slices.Equal(t.Servers(), []string{m.node}) && slices.ContainsFunc(t.Members, func(e quorum.Enrolled) bool { return e.Node != m.node && !e.Guest }) {
+		return fmt.Errorf("%s is the only server, so nobody could manage the others: first type `sudo relevo promote HOST`, or let them leave", m.node)
 	}
 	if !m.cluster.ReceivesRaftLog() {
 		return nil // it has no vote, and Raft does not tell it whether there is a quorum

@@ -21,7 +21,7 @@ func (m *Manager) followMaster(ctx context.Context, servers []quorum.Server, pee
 	if s.Released || s.Served != s.Term && !m.stopping.Load() || !quorum.VoteBelongsTo(s.Holder, servers, peers) {
 		return
 	}
-	if !m.trust.HasCAKey(ctx, s.Holder) { // afterwards it could get the key from no voter
+	if !m.trust.HasCAKey(ctx, s.Holder) { // a voter of release 9 needs it, and could get it from no other
 		return
 	}
 	m.movingVote.Lock()
@@ -65,7 +65,7 @@ func (m *Manager) owesVote() bool {
 	return slices.ContainsFunc(m.cluster.Standbys(cluster.View{}), inherits) && !slices.ContainsFunc(v.Servers, alsoVotes)
 }
 
-// LacksCAKey reports whether this host is without the key that `relevo recover` needs.
-func (m *Manager) LacksCAKey() bool {
-	return !slices.Contains(m.trust.CAKeys(), m.cluster.Identity.IssuingCA())
+// CannotRecover reports whether this host lacks what `relevo recover` needs: the right to vote, and the CA's key.
+func (m *Manager) CannotRecover() bool {
+	return !m.cluster.Config.Voter || !slices.Contains(m.trust.CAKeys(), m.cluster.Identity.IssuingCA())
 }

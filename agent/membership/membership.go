@@ -97,12 +97,12 @@ func (m *Manager) Orders() []api.Action {
 // Register mounts the calls with which members ask each other about membership.
 func (m *Manager) Register(mux *rpc.Mux) {
 	mux.Port.Why = m.Verdict
-	rpc.HandleGuests(mux, PathWho, m.handleWho)
-	rpc.HandleGuests(mux, PathGoodbye, m.handleGoodbye)
-	rpc.Handle(mux, PathDeclaration, m.handleDeclaration)
-	rpc.Handle(mux, PathUnseat, m.handleUnseat)
-	rpc.Handle(mux, PathShun, m.HandleShun)
-	rpc.Handle(mux, PathWatermark, m.handleWatermark)
+	rpc.Handle(mux, PathWho, rpc.Anybody, m.handleWho)
+	rpc.Handle(mux, PathGoodbye, rpc.Anybody, m.handleGoodbye)
+	rpc.Handle(mux, PathDeclaration, rpc.Members, m.handleDeclaration)
+	rpc.Handle(mux, PathUnseat, rpc.Servers, m.handleUnseat)
+	rpc.Handle(mux, PathShun, rpc.Members, m.HandleShun)
+	rpc.Handle(mux, PathWatermark, rpc.Members, m.handleWatermark)
 }
 
 // Run looks after the members until ctx ends. It ends with [ErrRemoved] if this host was removed.

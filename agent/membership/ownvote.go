@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -30,8 +31,18 @@ func (m *Manager) checkOwnServer(ctx context.Context) {
 	case v.Includes(m.node):
 		m.cluster.DroppedByRaft.Store(false)
 	case !m.cluster.DroppedByRaft.Load():
-		m.cluster.DroppedByRaft.Store(m.trust.HasCAKey(ctx, v.Arbiter))
+		m.cluster.DroppedByRaft.Store(m.serverConfirmsDrop(ctx))
 	}
+}
+
+// serverConfirmsDrop reports whether a host with the CA's key has an arbiter, and does not list this host in Raft. Any
+// member could claim that.
+func (m *Manager) serverConfirmsDrop(ctx context.Context) bool {
+	return slices.ContainsFunc(m.cluster.Signers(false), func(node string) bool {
+		var s cluster.SummaryView
+		err := m.cluster.AskServer(ctx, node, cluster.PathSummary, cluster.Empty{}, &s)
+		return err == nil && s.Arbiter != "" && s.View != nil && !s.View.Includes(m.node) && m.trust.HasCAKey(ctx, node)
+	})
 }
 
 // SetFormerVoteAside puts the vote aside that this host had before it joined again with another key,

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"relevo.dev/relevo/agent/cluster"
@@ -66,13 +65,10 @@ func (m *Manager) Verdict(node string, key []byte) peer.Verdict {
 		return peer.Verdict{}
 	}
 	x.Term = m.cluster.Term.Load()
-	v := peer.Verdict{Removed: true, Since: r.CA.Past}
-	if len(r.CA.Cross) > 0 {
-		v.Since = append(slices.Clip(v.Since), r.CA.Cross)
-	}
+	v := peer.Verdict{Removed: true, Since: r.CA.Crosses()}
 	cas, err := peer.LoadAuthorities(m.cluster.Config.Peer.PKIDir)
 	if err != nil {
-		return v // only voters can prove it
+		return v // only servers can prove it
 	}
 	if b, err := sanitize.JSON(x); err == nil {
 		v.Statement = b
@@ -171,5 +167,5 @@ func (x Removal) advice() string {
 	if x.Unconfirmed {
 		free = "`relevo remove " + x.Node + "` and "
 	}
-	return "to join again: " + free + "`relevo token create` on a member, and `sudo relevo join TOKEN` here"
+	return "to join again: " + free + "`relevo token create` on a server, and `sudo relevo join TOKEN` here"
 }

@@ -28,7 +28,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 	case alive && !o.Force && isMaster:
 		return d, fmt.Errorf("%s is the master, and it is alive: `relevo switchover` hands over without loss as soon as a standby is ready, then remove it. If the host was lost or stolen, --force removes it at once: a standby takes over when its lease has run out, with the data that was copied by then", o.To)
 	case o.To == m.node:
-		return d, fmt.Errorf("%s is the arbiter, which cannot remove itself: run `relevo leave` on it. If the host was lost or stolen, run `relevo remove --force` on another member", o.To)
+		return d, fmt.Errorf("%s is the arbiter, which cannot remove itself: run `relevo leave` on it. If the host was lost or stolen, run `relevo remove --force` on another server", o.To)
 	case alive && !o.Force:
 		return d, fmt.Errorf("%s is alive: run `relevo leave` on it. If the host was lost or stolen, --force removes it at once", o.To)
 	case alive && isMaster && s.Pause.Phase != quorum.Running:
@@ -40,7 +40,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 		}
 	}
 	warning := m.warnWithout(ctx, o.To)
-	hadCAKey := m.cluster.IsVoter(o.To) || m.trust.KeepsSpareKey(o.To)
+	hadCAKey := m.cluster.IsServer(o.To) && (m.cluster.Identity.Restricted() || m.cluster.InRaft(o.To))
 	accesses, tokens := m.cluster.Quorum.State().IssuedOn(o.To)
 	tokens = slices.DeleteFunc(tokens, func(id string) bool {
 		k, _ := s.Trust.Token(id)
@@ -68,7 +68,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 		d.Text += ". Tokens created on it, or used by it to join, are withdrawn: " + strings.Join(tokens, ", ")
 	}
 	if hadCAKey {
-		d.Text += ". It had the CA's key: if the host was stolen, run `relevo rotate ca` now"
+		d.Text += ". It may have the CA's key: `sudo relevo rotate ca` makes that worthless"
 	}
 	return d, nil
 }
@@ -117,5 +117,5 @@ func (m *Manager) Replace(ctx context.Context, o api.Order, d api.Done) (api.Don
 		return d, fmt.Errorf("%w; `sudo relevo remove %s --force` frees the name nevertheless", err, o.To)
 	}
 	d.Text = "the certificates of the former " + o.To + " are not accepted any more: the host with the invitation takes its name"
-	return d, m.cluster.Quorum.Apply(ctx, quorum.Replace(o.To, o.Key, o.By))
+	return d, m.cluster.Quorum.Apply(ctx, quorum.Replace(o.To, o.Key, m.cluster.RankToStore(o.Server), o.By))
 }

@@ -16,10 +16,10 @@ const (
 
 // Register mounts the calls with which other members forward requests, and manage and look up credentials.
 func (h *Handler) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathRequest, h.handleRequest)
-	rpc.Handle(mux, PathRevokeCredential, h.handleRevokeCredential)
-	rpc.Handle(mux, PathIssueCredential, h.handleIssueCredential)
-	rpc.Handle(mux, PathListCredentials, h.handleListCredentials)
-	rpc.Handle(mux, PathGranted, h.HandleGranted)
-	rpc.Handle(mux, cluster.PathWebCertificate, h.cluster.HandleWebCertificate)
+	rpc.Handle(mux, PathRequest, rpc.Servers, h.handleRequest)
+	rpc.Handle(mux, PathRevokeCredential, rpc.Servers, h.handleRevokeCredential)
+	rpc.Handle(mux, PathIssueCredential, rpc.Servers, h.handleIssueCredential)
+	rpc.Handle(mux, PathListCredentials, rpc.Servers, h.handleListCredentials)
+	rpc.Handle(mux, PathGranted, rpc.Members, h.HandleGranted)
+	rpc.Handle(mux, cluster.PathWebCertificate, rpc.AmongServers, h.cluster.HandleWebCertificate)
 }

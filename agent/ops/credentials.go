@@ -25,6 +25,9 @@ const (
 // AccessList returns all credentials. Raft replicates them only to voters and candidates; any other host asks
 // the arbiter.
 func (h *Handler) AccessList(ctx context.Context) (api.AccessList, error) {
+	if err := h.cluster.RequireServer(); err != nil {
+		return api.AccessList{}, err
+	}
 	if h.cluster.ReceivesRaftLog() {
 		return listOf(h.knownCredentials()), nil
 	}
@@ -57,26 +60,34 @@ func toAPICredential(stored quorum.Access) api.Access {
 	}
 }
 
-// IssueRequest asks the arbiter, which has the CA's key, to create a credential.
+// IssueRequest asks the arbiter to store a credential.
 type IssueRequest struct {
 	Request api.AccessRequest `json:"request"`
 	By      string            `json:"by"`
+	// Signed is the credential as the server that was asked has signed it. In a cluster that is not restricted it is
+	// nil: there the arbiter has the CA's key, and signs.
+	Signed *quorum.Access `json:"signed,omitempty"`
 }
 
-// AccessCreate creates a credential: the arbiter signs its certificate, and the voters agree on what it may do.
+// grantOf describes what a credential permits. Its certificate is bound to that, so an arbiter cannot widen it.
+func grantOf(a api.Access) []byte {
+	return fmt.Appendf(nil, "%q %q %q %q %d", a.Name, a.Role, a.Nodes, a.Actions, a.Expires.Unix())
+}
+
+// AccessCreate creates a credential: a server signs its certificate, and the voters agree on what it may do.
 func (h *Handler) AccessCreate(ctx context.Context, request api.AccessRequest) (api.AccessCreated, error) {
 	return h.createCredential(ctx, IssueRequest{Request: request, By: h.sender(ctx)})
 }
 
 // createCredential validates a request for a credential, and has the arbiter issue it.
 func (h *Handler) createCredential(ctx context.Context, issue IssueRequest) (api.AccessCreated, error) {
-	if err := ValidateCredentialRequest(issue.Request); err != nil {
+	if err := cmp.Or(h.cluster.RequireServer(), ValidateCredentialRequest(issue.Request)); err != nil {
 		return api.AccessCreated{}, err
 	}
 	if err := h.cluster.Arbiter.Await(ctx); err != nil {
 		return api.AccessCreated{}, fmt.Errorf("create the access %s: %w", issue.Request.Name, err)
 	}
-	created, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathIssueCredential, issue, h.handleIssueCredential)
+	created, err := h.issueCredential(ctx, issue)
 	if err != nil {
 		return created, fmt.Errorf("create the access %s: %w", issue.Request.Name, err)
 	}
@@ -84,8 +95,27 @@ func (h *Handler) createCredential(ctx context.Context, issue IssueRequest) (api
 	return created, nil
 }
 
-// handleIssueCredential runs on the arbiter. It signs the certificate of a new credential, and stores the credential
-// in the replicated state.
+// issueCredential has a credential signed, and stored by the arbiter.
+func (h *Handler) issueCredential(ctx context.Context, issue IssueRequest) (api.AccessCreated, error) {
+	if !h.cluster.Identity.Restricted() {
+		return cluster.CallArbiter(ctx, h.cluster.Arbiter, PathIssueCredential, issue, h.handleIssueCredential)
+	}
+	if _, err := h.trust.AwaitAuthority(ctx); err != nil {
+		return api.AccessCreated{}, err
+	}
+	credential, created, err := h.signCredential(issue)
+	if err != nil {
+		return created, err
+	}
+	issue.Signed = &credential
+	if _, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathIssueCredential, issue, h.handleIssueCredential); err != nil {
+		return api.AccessCreated{}, err
+	}
+	return created, nil
+}
+
+// handleIssueCredential runs on the arbiter. It stores a new credential in the replicated state, and signs its
+// certificate unless the sender has.
 func (h *Handler) handleIssueCredential(ctx context.Context, from string, issue IssueRequest) (created api.AccessCreated, err error) {
 	request := issue.Request
 	// The target is the same as in the record of the member that was asked. Otherwise the audit
@@ -99,6 +129,9 @@ func (h *Handler) handleIssueCredential(ctx context.Context, from string, issue 
 	}
 	if !h.cluster.Quorum.IsLeader() {
 		return created, cluster.ErrNoArbiter
+	}
+	if issue.Signed != nil {
+		return created, h.cluster.Quorum.Apply(ctx, quorum.GiveAccess(*issue.Signed))
 	}
 	credential, signed, err := h.signCredential(issue)
 	if err != nil {
@@ -115,20 +148,20 @@ func (h *Handler) signCredential(issue IssueRequest) (quorum.Access, api.AccessC
 	request := issue.Request
 	now := h.cluster.Now()
 	until := now.Add(time.Duration(request.Seconds) * time.Second).UTC().Truncate(time.Second)
-	cert, ca, err := peer.IssueAccess(h.cluster.Config.Peer.PKIDir, request.Name, request.PublicKey, until)
-	if err != nil {
-		return quorum.Access{}, api.AccessCreated{}, fmt.Errorf("%s cannot sign it: %w", h.node, err)
-	}
 	credential := quorum.Access{
 		Name:    request.Name,
-		Serial:  peer.AccessSerial(cert),
 		Role:    string(request.Role),
 		Nodes:   request.Nodes,
 		Actions: request.Actions,
 		Expires: until,
 		By:      issue.By,
-		CA:      quorum.CASum(ca.Raw),
 	}
+	cert, ca, err := peer.IssueAccess(h.cluster.Config.Peer.PKIDir, request.Name, request.PublicKey, until, grantOf(toAPICredential(credential)))
+	if err != nil {
+		return quorum.Access{}, api.AccessCreated{}, fmt.Errorf("%s cannot sign it: %w", h.node, err)
+	}
+	credential.Serial = peer.AccessSerial(cert)
+	credential.CA = quorum.CASum(ca.Raw)
 	created := api.AccessCreated{Access: toAPICredential(credential), Cluster: h.cluster.Identity.Cluster(), CA: ca.Raw, Certificate: cert.Raw}
 	created.Access.Created = now.UTC()
 	return credential, created, nil
@@ -171,6 +204,9 @@ type revokeRequest struct {
 // AccessRevoke has the arbiter revoke the credential with the given name. A revoked credential leaves no trace, so
 // the answer to a repeat is also that to a mistyped name.
 func (h *Handler) AccessRevoke(ctx context.Context, name string) (api.Done, error) {
+	if err := h.cluster.RequireServer(); err != nil {
+		return api.Done{}, err
+	}
 	wasProvisional := h.provisional.revoke(name)
 	list, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathListCredentials, cluster.Empty{}, h.handleListCredentials)
 	isAgreed := slices.ContainsFunc(list.Access, func(a api.Access) bool { return a.Name == name })

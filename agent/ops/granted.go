@@ -10,6 +10,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
 )
 
 type (
@@ -54,6 +55,8 @@ func (h *Handler) Granted(name, serial string) (api.Access, error) {
 		return api.Access{}, fmt.Errorf("%w %s now: %s", api.ErrUnchecked, name, reply.Why)
 	case reply.Why != "":
 		return api.Access{}, errors.New(reply.Why)
+	case h.cluster.Identity.Restricted() && !peer.IsSerialOf(serial, grantOf(reply.Access)):
+		return api.Access{}, fmt.Errorf("the access %.80s was not signed with these rights: an admin can create another one with `relevo access create`", name)
 	}
 	return reply.Access, nil
 }

@@ -87,8 +87,8 @@ func (h *Handler) checkOwnState(plan *api.Plan, answers map[string]status.Summar
 		return nil, false
 	}
 	servers, err := h.cluster.Quorum.Servers()
-	if err != nil || !h.cluster.IsServer(h.node) {
-		remedy := "run this on a candidate or on a voter"
+	if err != nil || !h.cluster.InRaft(h.node) {
+		remedy := "run this on a candidate"
 		if candidates := h.cluster.Standbys(cluster.View{}); len(candidates) > 0 {
 			remedy += ", for instance on " + candidates[0]
 		}
@@ -113,7 +113,7 @@ func (h *Handler) checkLivePeers(plan *api.Plan, state quorum.State, answers map
 		case node == h.node:
 		case answer.Recovering:
 			plan.Add(obstacle(node, "it is recovering already", "wait until it has finished: this host then follows by itself"))
-		case isMaster && answer.LacksCAKey:
+		case isMaster && answer.CannotRecover:
 			plan.To = node // it cannot recover, and stays the master
 		case isMaster:
 			plan.Add(obstacle(node, "it is the last master, and it is alive", "run this there: it has the newest data"))
@@ -183,9 +183,14 @@ func (h *Handler) checkCanBeOnlyVoter(ctx context.Context, plan *api.Plan, state
 		return
 	}
 	remedy := "copy ca.key into " + h.cluster.Config.Peer.PKIDir +
-		" here, from a backup of that folder or from the card of a voter; then run this again"
-	if node := h.findCAKeyHolder(ctx, state, answers); node != "" {
+		" here, from a backup of that folder or from the card of a server; then run this again"
+	switch node := h.findCAKeyHolder(ctx, state, answers); {
+	case answers[node].Suspended: // It cannot recover itself, and signs for this host afterwards.
+		return
+	case node != "":
 		remedy = "type `sudo relevo recover` on " + node + " instead, which has the key"
+	case h.cluster.RequireServer() != nil:
+		remedy = "switch a server on, and type this there; if all are lost, `sudo relevo init --restore FILE` starts a backup on a new host"
 	}
 	plan.Add(obstacle("CA", "this host does not have the key of the cluster's CA, by which members know each other", remedy))
 }
@@ -195,7 +200,7 @@ func (h *Handler) checkCanBeOnlyVoter(ctx context.Context, plan *api.Plan, state
 func (h *Handler) findCAKeyHolder(ctx context.Context, state quorum.State, answers map[string]status.Summary) (best string) {
 	states, _ := h.trust.MemberStates(ctx, state.Trust.Members)
 	for _, node := range slices.Sorted(maps.Keys(states)) {
-		if h.cluster.Port.Guest(node) || !slices.Contains(states[node].CAKeys, h.cluster.Identity.IssuingCA()) {
+		if !h.cluster.IsServer(node) || !slices.Contains(states[node].CAKeys, h.cluster.Identity.IssuingCA()) {
 			continue
 		}
 		isFirstCandidate := answers[best].Standby == nil && answers[node].Standby != nil

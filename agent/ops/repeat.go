@@ -19,9 +19,6 @@ import (
 // fulfilled reports whether the cluster is as a request wants it, and returns the answer for that case. It reports
 // false if the state cannot be read.
 func (h *Handler) fulfilled(ctx context.Context, request api.Order) (api.Done, bool) {
-	if h.cluster.Identity.Guest() { // All its requests are refused.
-		return api.Done{}, false
-	}
 	done := api.Done{Term: h.cluster.Term.Load(), Unchanged: true}
 	switch request.Verb {
 	case api.VerbPause, api.VerbResume, api.VerbSwitchover, api.VerbStepDown:
@@ -44,8 +41,6 @@ func (h *Handler) fulfilled(ctx context.Context, request api.Order) (api.Done, b
 // several hosts at once.
 func (h *Handler) fulfilledAfterFailure(ctx context.Context, request api.Order) (api.Done, bool) {
 	switch {
-	case h.cluster.Identity.Guest():
-		return api.Done{}, false
 	case request.Verb == api.VerbFailover: // Only the arbiter knows whether the holder has to be promoted again.
 		if member, _ := h.cluster.Member(request.To); member.Status != gossip.Alive {
 			return api.Done{}, false

@@ -16,6 +16,11 @@ import (
 func (h *Handler) Do(ctx context.Context, request api.Order) (api.Done, error) {
 	request.By += "@" + h.node
 	h.log.Warn("order", "verb", string(request.Verb), "to", request.To, "force", request.Force, "by", request.By, "why", request.Why)
+	if !h.isOpenToAll(request.Verb) { // The servers would refuse it anyway.
+		if err := h.cluster.RequireServer(); err != nil {
+			return api.Done{}, err
+		}
+	}
 	done, isRepeat := h.fulfilled(ctx, request)
 	if !isRepeat {
 		var err error
@@ -35,6 +40,12 @@ func (h *Handler) Do(ctx context.Context, request api.Order) (api.Done, error) {
 		}
 	}
 	return done, nil
+}
+
+// isOpenToAll reports whether this host takes a verb although it may be no server. A step of an update has the host's own
+// volumes copied, which the master checks. A voter recovers in the place of servers that have lost their votes.
+func (h *Handler) isOpenToAll(verb api.Verb) bool {
+	return verb == api.VerbLeave || (!h.cluster.Identity.Guest() && (verb == api.VerbAppCopy || verb == api.VerbRecover))
 }
 
 // route has a request carried out where its action says.
@@ -92,7 +103,7 @@ func (h *Handler) forwardToMaster(ctx context.Context, request api.Order) (done 
 	if request.Verb == api.VerbWorkloadsProtect { // It takes seconds for each service.
 		ctx = peer.Patiently(ctx)
 	}
-	err = h.cluster.Port.PostJSON(ctx, view.Holder, PathRequest, request, &done)
+	err = h.cluster.Port.PostJSON(peer.FromServer(ctx), view.Holder, PathRequest, request, &done)
 	var answer *peer.StatusError
 	if err == nil || errors.As(err, &answer) {
 		return done, err

@@ -3,7 +3,9 @@ package ops
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -26,6 +28,8 @@ func (h *Handler) createToken(ctx context.Context, request api.Order) (api.Done,
 	switch {
 	case ttl < 0 || ttl > trust.MaxTokenTTL:
 		return api.Done{}, fmt.Errorf("a token lasts %d days at most, not %v", trust.MaxTokenTTL/(24*time.Hour), ttl)
+	case spec.Server && spec.Guest:
+		return api.Done{}, errors.New("a token is for servers or for guests: leave one of the two out")
 	case spec.Uses < 0 || spec.Uses > 1000:
 		return api.Done{}, fmt.Errorf("a token can be used 1 to 1000 times, not %d times", spec.Uses)
 	}
@@ -41,9 +45,14 @@ func (h *Handler) createToken(ctx context.Context, request api.Order) (api.Done,
 		Node:    spec.Node,
 		Replace: spec.Replace,
 		Guest:   spec.Guest,
+		Server:  spec.Server || (spec.Replace && slices.Contains(h.cluster.Roster().Trust().Servers(), spec.Node)),
+		Setup:   spec.Setup,
 		ID:      token.ID(),
 		Key:     token.Public(),
 		CA:      h.cluster.Identity.IssuingCA(),
+	}
+	if err := h.trust.SignToken(ctx, request.Token); err != nil {
+		return api.Done{}, err
 	}
 	done, err := cluster.CallArbiter(ctx, h.cluster.Arbiter, PathRequest, request, h.execute)
 	if err == nil {

@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -21,8 +22,8 @@ import (
 // Page returns what the web UI on this host has to know of the cluster.
 func (h *Handler) Page(context.Context) (api.Page, error) {
 	directory := h.cluster
-	if directory.Identity.Guest() {
-		return api.Page{}, fmt.Errorf("%s is a guest, and a guest cannot have the web UI: install relevo-web on another host", h.node)
+	if rank := directory.Identity.Rank(); rank < peer.Server {
+		return api.Page{}, fmt.Errorf("%s is a %s, and only a server can have the web UI: install relevo-web on one that `relevo members` shows", h.node, rank)
 	}
 	ca, err := peer.IssuingCA(directory.Config.Peer.PKIDir)
 	if err != nil {
@@ -107,7 +108,7 @@ func (l *logins) take(code string) (login, bool) {
 // unused link leaves nothing behind. Whatever would prevent its creation is reported now, where the person can read it.
 func (h *Handler) Login(ctx context.Context, request api.AccessRequest) (api.Login, error) {
 	request.PublicKey = make([]byte, ed25519.PublicKeySize) // the browser brings the real one
-	if err := ValidateCredentialRequest(request); err != nil {
+	if err := cmp.Or(h.cluster.RequireServer(), ValidateCredentialRequest(request)); err != nil {
 		return api.Login{}, err
 	}
 	if err := peer.ValidAccess(request.Name); err != nil {
@@ -116,7 +117,7 @@ func (h *Handler) Login(ctx context.Context, request api.AccessRequest) (api.Log
 	provisional := false
 	if err := h.cluster.Arbiter.Await(ctx); err != nil {
 		if !h.cluster.ReceivesRaftLog() || !peer.HasAuthority(h.cluster.Config.Peer.PKIDir) {
-			return api.Login{}, fmt.Errorf("%s cannot make a login by itself, so type this on a voter or a candidate: %w", h.node, err)
+			return api.Login{}, fmt.Errorf("%s cannot make a login by itself, so type this on a candidate: %w", h.node, err)
 		}
 		provisional = true
 		request.Seconds = min(request.Seconds, int64(api.ProvisionalLasts/time.Second))

@@ -74,7 +74,7 @@ func New(c *cluster.Directory, h *host.Host, o Overrides) *Announcer {
 
 // Register mounts PathCatalog, which guests may call, too.
 func (a *Announcer) Register(mux *rpc.Mux) {
-	rpc.HandleGuests(mux, PathCatalog, func(_ context.Context, _ string, have catalog.Have) (catalog.Answer, error) {
+	rpc.Handle(mux, PathCatalog, rpc.Anybody, func(_ context.Context, _ string, have catalog.Have) (catalog.Answer, error) {
 		return a.Catalog.Answer(have), nil
 	})
 }

@@ -52,7 +52,7 @@ func (b box) relevo(stdin string, args ...string) (string, error) {
 		defer f.End()
 		_, err = f.Run(b.t.Context())
 	case "invite":
-		text, err := Invite(b.t.Context(), f.Paths, flags.Arg(0), Agent{})
+		text, err := Invite(b.t.Context(), f.Paths, flags.Arg(0), true, Agent{})
 		return string(text), err
 	case "join":
 		_, err = j.Run(b.t.Context(), f.Paths, flags.Args(), strings.NewReader(stdin))

@@ -243,6 +243,9 @@ func (p *target) nextSteps(started bool) string {
 	if p.noDir != "" {
 		steps = append(steps, "sudo mkdir -p -m 700 "+sanitize.Printable(shellWord(p.noDir)))
 	}
+	if p.promotion != "" {
+		steps = append(steps, p.promotion)
+	}
 	if started {
 		steps = append(steps, "sudo relevo status")
 	}

@@ -108,7 +108,7 @@ func (f *Init) Run(ctx context.Context) (started bool, err error) {
 			f.Say("  - If this host can run the control plane, describe it in %s, under `candidate:`.", p.Config)
 		}
 		f.Say("  - sudo systemctl enable --now relevo")
-		f.Say("  - sudo relevo token create, which prints the command for the other hosts")
+		f.Say("  - sudo relevo token create, which prints the command for another host; add --server for a candidate")
 		return false, nil
 	}
 	if err := StartAgent(ctx); err != nil {

@@ -260,7 +260,7 @@ func TestInitTogether(t *testing.T) {
 		if want := "At the same moment the cluster home (" + id[:8] + "…) was created on this network, with n2, n3?."; !strings.Contains(got, want) || !strings.Contains(got, keep) || strings.Count(got, "same moment") != 1 {
 			t.Errorf("%s\nlacks %q, %q", got, want, keep)
 		}
-		if !strings.Contains(got, "sudo relevo join ") || strings.Contains(got, "With --candidate") != f.tells {
+		if !strings.Contains(got, "sudo relevo join ") || strings.Contains(got, " --candidate\n") != f.tells {
 			t.Errorf("there is no token, or --candidate is not told as it should: %v\n%s", f.tells, got)
 		}
 	}

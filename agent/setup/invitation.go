@@ -8,13 +8,19 @@ import (
 	"relevo.dev/relevo/agent/membership/trust"
 )
 
-// Invite returns an invitation for the host node. With an agent, that host replaces the member of its name.
-func Invite(ctx context.Context, at Paths, node string, replaceBy Agent) ([]byte, error) {
+// Invite returns an invitation for the host node. With an agent, that host replaces the member of its name, and
+// is a server if that was one.
+func Invite(ctx context.Context, at Paths, node string, server bool, replaceBy Agent) ([]byte, error) {
 	p, err := at.resolve()
 	if err != nil {
 		return nil, err
 	}
-	inv, err := peer.Invite(p.PKI, p.Gossip, node)
+	server = server || (replaceBy.Client != nil && trust.IsServer(p.Data, node))
+	rank := peer.Member
+	if server {
+		rank = peer.Server
+	}
+	inv, err := peer.Invite(p.PKI, p.Gossip, node, rank)
 	if err != nil {
 		return nil, err
 	}
@@ -23,7 +29,7 @@ func Invite(ctx context.Context, at Paths, node string, replaceBy Agent) ([]byte
 	} else {
 		var invited peer.Membership
 		if invited, err = peer.ReadInvitation(inv); err == nil {
-			_, err = replaceBy.order(ctx, api.Order{Verb: api.VerbReplace, To: node, Key: invited.Key})
+			_, err = replaceBy.order(ctx, api.Order{Verb: api.VerbReplace, To: node, Key: invited.Key, Server: server})
 		}
 	}
 	if err != nil {

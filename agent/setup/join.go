@@ -69,7 +69,7 @@ func (j Join) Run(ctx context.Context, f Paths, args []string, stdin io.Reader) 
 		}
 		b, err := readInvitation(stdin, from)
 		if errors.Is(err, fs.ErrNotExist) {
-			return false, fmt.Errorf("%q is neither a file nor a complete token, which has %d letters and digits: `relevo token create` on a member prints one", from, peer.TokenLetters)
+			return false, fmt.Errorf("%q is neither a file nor a complete token, which has %d letters and digits: `relevo token create` on a server prints one", from, peer.TokenLetters)
 		}
 		if err != nil {
 			return false, err
@@ -159,7 +159,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 		p.joinList = in.Peers
 	}
 	var found detect.Found
-	if p.guest = in.Guest(); p.guest {
+	if p.guest = in.Rank() == peer.Guest; p.guest {
 		p.candidate = "# This host is a guest, so it cannot run the cluster's control plane.\n"
 	} else {
 		found, p.told = j.look(ctx), in.Candidacy
@@ -199,6 +199,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 	}
 	fmt.Fprintf(out, "  configuration  %s (%s)\n", p.Config, p.configState())
 	p.warnOfMemory(out, Here)
+	p.noteLackingRank(id)
 	if err := j.k3s.carryOut(ctx); err != nil { // the host is a member all the same, so start the agent
 		fmt.Fprintf(out, "%s.\n", sanitize.Printable(err.Error()))
 	}
@@ -377,5 +378,16 @@ func (p *target) byInvitation(out io.Writer, text []byte) error {
 	fmt.Fprintf(out, "This host is now %s in the cluster %s (%.8s…).\n\n", id.Node(), id.Cluster(), id.ClusterID())
 	fmt.Fprintf(out, "  configuration  %s (%s)\n", p.Config, p.configState())
 	p.warnOfMemory(out, Here)
+	if p.noteLackingRank(id); p.promotion != "" {
+		fmt.Fprintf(out, "\n%s\n", p.promotion)
+	}
 	return nil
+}
+
+// noteLackingRank remembers the step that is missing if this host should be a candidate, and was let in as a member.
+func (p *target) noteLackingRank(id *peer.Identity) {
+	cfg, err := config.Load(p.Config)
+	if wanted := p.wanted || (err == nil && cfg.Candidate != nil); wanted && id.Rank() == peer.Member {
+		p.promotion = "This host may take over only as a server, which has all keys. On the master, type: sudo relevo promote " + id.Node()
+	}
 }

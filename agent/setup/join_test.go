@@ -46,7 +46,7 @@ func (b box) lets(t *testing.T, tok *peer.Token, guest bool, tells ...*peer.Cand
 			if r.Token != tok.ID() || !r.Proves(tok.Public()) {
 				return peer.JoinReply{Code: peer.JoinBadProof, Error: "no"}
 			}
-			cert, err := ca.For(guest).Certify(r.Node, r.Key())
+			cert, err := ca.For(map[bool]peer.Rank{true: peer.Guest, false: peer.Server}[guest]).Certify(r.Node, r.Key())
 			if err != nil {
 				return peer.JoinReply{Code: peer.JoinNotNow, Error: err.Error()}
 			}

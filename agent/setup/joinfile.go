@@ -20,7 +20,7 @@ type joinFile struct {
 	flags  []string // flags of `relevo join`
 }
 
-var errNoToken = errors.New("the file holds no token and no invitation: `relevo token create` on a member prints a token")
+var errNoToken = errors.New("the file holds no token and no invitation: `relevo token create` on a server prints a token")
 
 // readJoinFile reads a token, an invitation, or the command that `relevo token create` printed,
 // also with the text around it or broken into two lines. Flags stand before or after the token, and

@@ -341,7 +341,7 @@ func must[T any](v T, err error) T {
 func (b box) changeCA() {
 	b.t.Helper()
 	dir := b.path("etc/pki")
-	next, _, err := peer.NextAuthority(dir)
+	next, _, err := peer.NextAuthority(dir, false)
 	if err == nil {
 		err = peer.WriteCAs(dir, []*x509.Certificate{next})
 	}
@@ -355,7 +355,7 @@ func (b box) changeCA() {
 	path := filepath.Join(dir, "node.crt")
 	block, _ := pem.Decode(must(os.ReadFile(path)))
 	old := must(x509.ParseCertificate(block.Bytes))
-	cert := must(ca.Certify("n1", old.PublicKey.(ed25519.PublicKey)))
+	cert := must(ca.For(peer.Server).Certify("n1", old.PublicKey.(ed25519.PublicKey)))
 	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}), 0o600); err != nil {
 		b.t.Fatal(err)
 	}

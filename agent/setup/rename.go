@@ -92,6 +92,9 @@ func (r Rename) Run(ctx context.Context, out io.Writer, at Paths, name string) e
 			return fmt.Errorf("nothing was changed, since %w", err)
 		}
 	}
+	if id.Rank() < peer.Server {
+		return fmt.Errorf("nothing was changed, since only a server can let a new name in: type `sudo relevo leave`, %s", joinAs(name))
+	}
 	if _, err := r.Agent.order(ctx, api.Order{Verb: api.VerbLeave, DryRun: true}); err != nil {
 		if m, _ := peer.Earlier(p.PKI, p.Gossip); len(m.Key) > 0 {
 			if left, _ := membership.Left(p.Data, m); left {
@@ -105,7 +108,7 @@ func (r Rename) Run(ctx context.Context, out io.Writer, at Paths, name string) e
 		return err
 	}
 	why := was + " is renamed to " + name
-	done, err := r.Agent.order(ctx, api.Order{Verb: api.VerbTokenCreate, Why: why, Token: &api.TokenSpec{TTL: renameTTL.Seconds(), Uses: 1, Node: name}})
+	done, err := r.Agent.order(ctx, api.Order{Verb: api.VerbTokenCreate, Why: why, Token: &api.TokenSpec{TTL: renameTTL.Seconds(), Uses: 1, Node: name, Server: true}})
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
@@ -142,7 +145,7 @@ func (r Rename) Run(ctx context.Context, out io.Writer, at Paths, name string) e
 // joinAs returns the advice for a host that has lost its old name and does not have the new one
 // yet.
 func joinAs(name string) string {
-	return fmt.Sprintf("write `node: %[1]s` into its configuration, run `relevo token create --node %[1]s` on a member, and `sudo relevo join --leave-old TOKEN` here", name)
+	return fmt.Sprintf("write `node: %[1]s` into its configuration, run `relevo token create --node %[1]s` on a server, and `sudo relevo join --leave-old TOKEN` here", name)
 }
 
 // finish writes the new name into the configuration, starts the agent, and removes the old name

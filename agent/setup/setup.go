@@ -56,6 +56,7 @@ type target struct {
 	noDir    string          // the directory of the datastore, if it is missing
 	// copySection means that a person has to copy the section `candidate:` from the master.
 	copySection bool
+	promotion   string // the step that makes this host a server; "" = it needs none
 }
 
 // resolve fills in the paths that no flag sets.

@@ -43,18 +43,31 @@ func (f *Init) Welcome(ctx context.Context, a Agent, show func(api.Status) strin
 
 // sayJoinCommand creates a token, and prints how the other hosts use it.
 func (f *Init) sayJoinCommand(ctx context.Context, a Agent) error {
-	done, err := a.order(ctx, api.Order{Verb: api.VerbTokenCreate, Token: &api.TokenSpec{Uses: welcomeHosts, TTL: time.Hour.Seconds()}})
+	token, err := createSetupToken(ctx, a, false)
 	if err != nil {
-		return fmt.Errorf("the cluster was created, but there is no token for the other hosts yet: %w; `sudo relevo token create` creates one", err)
+		return err
 	}
-	f.Say("\nRun this on every other host, within one hour:\n\n  sudo relevo join %s", sanitize.Printable(done.Token))
 	if f.tells {
-		f.Say("\nWith --candidate at the end of that line, the host can take over the control plane.")
+		forServers, err := createSetupToken(ctx, a, true)
+		if err != nil {
+			return err
+		}
+		f.Say("\nRun this on each host that should be able to take over, within one hour. It gets all keys:\n\n  sudo relevo join %s --candidate", forServers)
 	}
+	f.Say("\nRun this on every other host, within one hour:\n\n  sudo relevo join %s", token)
 	if f.deploys {
-		f.Say("\nThen run this once, on any of them:\n\n  sudo relevo deploy k3s")
+		f.Say("\nThen run this once, on this host:\n\n  sudo relevo deploy k3s")
 	}
 	return nil
+}
+
+func createSetupToken(ctx context.Context, a Agent, server bool) (string, error) {
+	spec := api.TokenSpec{Uses: welcomeHosts, TTL: time.Hour.Seconds(), Server: server, Setup: true}
+	done, err := a.order(ctx, api.Order{Verb: api.VerbTokenCreate, Token: &spec})
+	if err != nil {
+		return "", fmt.Errorf("the cluster was created, but there is no token for the other hosts yet: %w; `sudo relevo token create` creates one", err)
+	}
+	return sanitize.Printable(done.Token), nil
 }
 
 // warnOfSecond prints a warning if another cluster was created at the same moment: neither `relevo

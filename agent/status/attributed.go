@@ -15,7 +15,8 @@ func (r *Reporter) Attributed(ctx context.Context) (s api.Status, jobRuns bool) 
 	in.ownProblems = slices.Clone(in.ownProblems)
 	for i, p := range in.ownProblems {
 		switch p.Code {
-		case api.CodeCAWaits, api.CodeServiceMistake, api.CodeDomainSilent, api.CodeNeighbourVIP, api.CodeNeighbourName: // of no single host
+		case api.CodeCAWaits, api.CodeUnrestricted, api.CodeKeyExposed,
+			api.CodeServiceMistake, api.CodeDomainSilent, api.CodeNeighbourVIP, api.CodeNeighbourName: // of no single host
 		default:
 			in.ownProblems[i] = attributed(r.node, p)
 		}

@@ -21,7 +21,7 @@ const (
 
 // Register mounts the calls in which other members ask about this host, and the list of pods.
 func (r *Reporter) Register(mux *rpc.Mux) {
-	rpc.HandleGuests(mux, cluster.PathSummary, func(ctx context.Context, from string, req summaryRequest) (Summary, error) {
+	rpc.Handle(mux, cluster.PathSummary, rpc.Anybody, func(ctx context.Context, from string, req summaryRequest) (Summary, error) {
 		s := r.summarize(ctx, req)
 		if r.cluster.Port.Guest(from) {
 			s.Problems = s.problemsForGuest()
@@ -33,12 +33,12 @@ func (r *Reporter) Register(mux *rpc.Mux) {
 		}
 		return s, nil
 	})
-	rpc.HandleGuests(mux, PathSeen, r.parts.Timeline.Lines)
-	rpc.HandleGuests(mux, PathAudit, r.handleAudit)
-	rpc.HandleGuests(mux, cluster.PathHistory, r.handleHistory)
-	rpc.HandleGuests(mux, PathReach, r.handleReach)
-	rpc.HandleGuests(mux, PathDay, r.handleDay)
-	rpc.HandleGuests(mux, PathNodes, r.handleNodes)
-	rpc.Handle(mux, PathPods, r.handlePods)
+	rpc.Handle(mux, PathSeen, rpc.Anybody, r.parts.Timeline.Lines)
+	rpc.Handle(mux, PathAudit, rpc.Anybody, r.handleAudit)
+	rpc.Handle(mux, cluster.PathHistory, rpc.Anybody, r.handleHistory)
+	rpc.Handle(mux, PathReach, rpc.Anybody, r.handleReach)
+	rpc.Handle(mux, PathDay, rpc.Anybody, r.handleDay)
+	rpc.Handle(mux, PathNodes, rpc.Anybody, r.handleNodes)
+	rpc.Handle(mux, PathPods, rpc.Members, r.handlePods)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathPods, r.Pods))
 }

@@ -97,7 +97,7 @@ func (in observations) diskProblem(node string, failure *cluster.DiskFailure, s 
 		What:     "the disk of " + node + " has failed",
 		Why:      failure.Why,
 		Do: restart + ". If the disk is broken: install the system and relevo on a new one, " +
-			"then `sudo relevo token create --replace " + node + "` on another member, and `sudo relevo join --node " + node + " TOKEN` on the new system",
+			"then `sudo relevo token create --replace " + node + "` on a server, and `sudo relevo join --node " + node + " TOKEN` on the new system",
 	}
 	if spare := in.reserveVoters(); failure.State && in.votes(node) && len(spare) > 0 && s.Quorum.HaveQuorum && s.Quorum.Voters >= 3 {
 		p.Why += "; " + strings.Join(spare, " or ") + " is about to get its vote"

@@ -174,7 +174,7 @@ func (in observations) failoverAdvice(s api.Status, blockers lease.Blockers, tol
 		newest := cmp.Or(newestCopy(s.Standbys), &s.Standbys[0]).Node
 		return api.CodeNoFailoverByHand, newest, "`sudo relevo failover " + newest + " --force` promotes it by hand"
 	}
-	return api.CodeNoFailoverNever, s.Standbys[0].Node, "on " + s.Standbys[0].Node + ", remove `never` " + api.InConfig + ", or add a candidate with `sudo relevo token create`"
+	return api.CodeNoFailoverNever, s.Standbys[0].Node, "on " + s.Standbys[0].Node + ", remove `never` " + api.InConfig + ", or add a candidate with `sudo relevo token create --server`"
 }
 
 // lastVotersAdvice returns what to do so that a majority of the voters is left without the master.
@@ -206,5 +206,5 @@ func (in observations) noStandbyAdvice() (code api.Code, node, do string) {
 	if unheard := in.unheardMembers(); len(unheard) > 0 {
 		return api.CodeNoFailoverSwitchOn, boards(unheard).Node, "switch " + strings.Join(unheard, " and ") + " on: a host that can run the control plane becomes a standby"
 	}
-	return api.CodeNoFailover, "", "add a second host that can run the control plane: `sudo relevo token create` here, `sudo relevo join TOKEN` there"
+	return api.CodeNoFailover, "", "add a second host that can run the control plane: `sudo relevo token create --server` here, `sudo relevo join TOKEN` there"
 }

@@ -31,9 +31,9 @@ func (r *Reporter) acceptsManualFailover(voters int) bool {
 	return in.tooFewHosts(voters) && (r.cluster.Live.Load().AcceptManualFailover || in.anyAcceptsManual())
 }
 
-// markManual sets [api.Failover.Manual] if it is accepted and a standby is ready, with the key that a recovery needs.
+// markManual sets [api.Failover.Manual] if it is accepted and a standby is ready, with what a recovery needs.
 func (in observations) markManual(s *api.Status) {
-	ready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Ready && !in.answers[st.Node].LacksCAKey })
+	ready := slices.IndexFunc(s.Standbys, func(st api.Standby) bool { return st.Ready && !in.answers[st.Node].CannotRecover })
 	if ready >= 0 && !s.Failover.Possible && s.Failover.Pair == nil && in.manualAccepted(s.Quorum) {
 		s.Failover.Manual = true
 		s.Failover.To = s.Standbys[ready].Node
@@ -55,9 +55,9 @@ func (in observations) manualProblems(s api.Status, told func(node string) bool)
 			"a manual failover is not possible yet",
 			"the master or the arbiter changed a moment ago",
 			"wait some seconds")
-	case ready >= 0 && in.answers[s.Standbys[ready].Node].LacksCAKey:
+	case ready >= 0 && in.answers[s.Standbys[ready].Node].CannotRecover:
 		node := s.Standbys[ready].Node
-		out.critical(api.CodeNoFailoverKey, about{Node: node}, "a manual failover would not work now", node+" does not have the CA's key",
+		out.critical(api.CodeNoFailoverKey, about{Node: node}, "a manual failover would not work now", node+" may not vote, or does not have the CA's key yet",
 			"wait some seconds; if this stays, set `voter: true` "+api.InConfig+" on "+node+", then `sudo systemctl restart relevo`")
 	default:
 		code, node, do := in.failoverAdvice(s, nil, told)

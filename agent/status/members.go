@@ -37,6 +37,7 @@ func (r *Reporter) Members(ctx context.Context) (api.Members, error) {
 			Reserve:    len(v.Servers) > 0 && inReserve(m, voters[m.Node]),
 			Arbiter:    m.Node == v.Arbiter,
 			Candidate:  m.Tags[cluster.TagCandidate] != "",
+			Server:     r.cluster.IsServer(m.Node),
 			Version:    m.Tags[cluster.TagVersion],
 			Since:      r.cluster.StatusTimes.Since(m.Node).UTC(),
 			Conditions: cluster.Conditions(m),

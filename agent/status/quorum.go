@@ -19,7 +19,7 @@ func (in observations) quorumProblem(s api.Status) api.Problem {
 			Code:     api.CodeUnknownCA,
 			What:     "the other members have certificates by a CA that this host does not know",
 			Why:      "the CA was changed while this host was away, and this host was given up or removed; or another machine pretends to be a member",
-			Do:       "on a member: `sudo relevo token create --replace " + s.Node + "`; then here: `sudo relevo join TOKEN`",
+			Do:       "on a server: `sudo relevo token create --replace " + s.Node + "`; then here: `sudo relevo join TOKEN`",
 		}
 	}
 	missing := in.silentVoters()
@@ -90,8 +90,7 @@ func (in observations) silentVotersProblem(s api.Status, missing []string) api.P
 	successor, keyless := in.recoveryHost(s)
 	do := "switch " + strings.Join(missing, " and ") + " on, or repair the network: then the cluster goes on by itself. Only if " + lasts + ": "
 	if keyless {
-		do += "copy /etc/relevo/pki/ca.key from the card of " + missing[0] + " to " + successor +
-			", since no host that is left has it, or restore a backup with `sudo relevo init --restore`. With the key: "
+		do += "see that " + successor + " has `voter: true`, and the CA's key; `sudo relevo recover --dry-run` there tells how. Then: "
 	}
 	do += "`sudo relevo recover` on " + cmp.Or(successor, "a candidate that is left") + ", two minutes after the loss was noticed"
 	noReplica := len(s.Standbys) > 0 && successor == ""
@@ -209,7 +208,7 @@ func doNotAnswer(names []string) string {
 }
 
 // recoveryHost names the host on which a person would recover the cluster: the last master, which has everything, or else the
-// standby with the newest copy; "" = neither answers. If that one lacks the CA's key it is a host with the key, and
+// standby with the newest copy; "" = neither answers. If that one cannot recover it is a host that can, and
 // keyless tells that there is none.
 func (in observations) recoveryHost(s api.Status) (node string, keyless bool) {
 	if in.hasAnswered(in.view.Holder) {
@@ -217,15 +216,15 @@ func (in observations) recoveryHost(s api.Status) (node string, keyless bool) {
 	} else if st := newestCopy(s.Standbys); st != nil {
 		node = st.Node
 	}
-	if !in.answers[node].LacksCAKey {
+	if !in.answers[node].CannotRecover {
 		return node, false
 	}
-	withKey := slices.DeleteFunc(slices.Clone(s.Standbys), func(st api.Standby) bool { return in.answers[st.Node].LacksCAKey })
+	withKey := slices.DeleteFunc(slices.Clone(s.Standbys), func(st api.Standby) bool { return in.answers[st.Node].CannotRecover })
 	if st := newestCopy(withKey); st != nil {
 		return st.Node, false
 	}
 	for _, server := range in.view.Servers {
-		if x, ok := in.answers[server.Node]; ok && !x.LacksCAKey {
+		if x, ok := in.answers[server.Node]; ok && !x.CannotRecover {
 			return server.Node, false
 		}
 	}

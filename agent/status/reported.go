@@ -65,7 +65,7 @@ func (in observations) reportedProblems() []api.Problem {
 func (in observations) shows(node string, p api.Problem, listed []api.Problem) bool {
 	local := node == in.own.Node
 	switch p.Code {
-	case api.CodeCAWaits, api.CodeServiceMistake, api.CodeDomainSilent: // every member derives these from shared state
+	case api.CodeCAWaits, api.CodeUnrestricted, api.CodeKeyExposed, api.CodeServiceMistake, api.CodeDomainSilent: // every member derives these from shared state
 		return local
 	case api.CodePoweringOff: // every member is told
 		return local

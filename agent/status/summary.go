@@ -74,8 +74,8 @@ type Summary struct {
 	Stopping bool `json:"stopping,omitempty"`
 	// Suspended is set while the vote of this host does not count: the others have to renew it.
 	Suspended bool `json:"suspended,omitempty"`
-	// LacksCAKey is set if `relevo recover` would be refused on this host.
-	LacksCAKey bool `json:"lacks_ca_key,omitempty"`
+	// CannotRecover is set if `relevo recover` would be refused on this host.
+	CannotRecover bool `json:"lacks_ca_key,omitempty"`
 	// DiskFailure is set if a disk of this host has failed.
 	DiskFailure *cluster.DiskFailure `json:"disk_failure,omitempty"`
 	// NoRoom is set if the disk of this host is too full for a vote.
@@ -142,7 +142,7 @@ func (r *Reporter) summarize(ctx context.Context, req summaryRequest) Summary {
 		if backups := r.parts.Features.Backups; backups != nil {
 			s.Backup = backups.Writer()
 		}
-		s.LacksCAKey = r.parts.Membership.LacksCAKey()
+		s.CannotRecover = r.parts.Membership.CannotRecover()
 		if jobs := r.parts.Features.Jobs; jobs != nil {
 			s.Leads = jobs.Leads()
 		}

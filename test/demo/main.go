@@ -319,7 +319,7 @@ func prepare(root string) ([]*node, error) {
 				os.WriteFile(filepath.Join(n.dir, "data", "bootstrap"), nil, 0o600))
 		} else {
 			var inv []byte
-			if inv, err = peer.Invite(filepath.Join(first.dir, "pki"), filepath.Join(first.dir, "gossip.key"), n.name); err == nil {
+			if inv, err = peer.Invite(filepath.Join(first.dir, "pki"), filepath.Join(first.dir, "gossip.key"), n.name, peer.Server); err == nil {
 				_, err = peer.Accept(inv, pki, key)
 			}
 			err = errors.Join(err, os.MkdirAll(filepath.Join(n.dir, "pki-kubernetes"), 0o700),

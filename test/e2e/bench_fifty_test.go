@@ -238,7 +238,7 @@ func (c *cluster) growTo(size int) {
 			if err := n.WriteFile(ctx, "/etc/relevo/relevo.yaml", []byte(config(n.Name, false, o)), 0o640); err != nil {
 				return err
 			}
-			invitation, err := founder.Run(ctx, "relevo", "invite", n.Name)
+			invitation, err := founder.inviteServer(ctx, n)
 			if err != nil {
 				return err
 			}

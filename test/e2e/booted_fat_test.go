@@ -21,7 +21,7 @@ func TestBootedFAT(t *testing.T) {
 	n1, n3 := c.nodes[0], c.nodes[2]
 	b := newBoard(t, c.lab, hosts.ARMv7, "armv7l")
 	b.joinByCard(c, n1)
-	// Only a voter can invite.
+	// Only a server can invite.
 	_, err = n3.Run(within(t, 5*time.Minute), "relevo", "leave")
 	ok(t, err)
 	ok(t, n3.PowerCut(stepContext(t)))

@@ -280,7 +280,7 @@ func (c *cluster) install(ctx context.Context, o options, deb string) error {
 		return err
 	}
 	for _, n := range c.nodes[1:] {
-		invitation, err := n1.Run(ctx, "relevo", "invite", n.Name)
+		invitation, err := n1.inviteServer(ctx, n)
 		if err == nil {
 			err = n.pipe(ctx, strings.NewReader(invitation), "relevo", "join", "-")
 		}

@@ -229,7 +229,7 @@ func TestDeployAdopted(t *testing.T) {
 	for _, n := range c.nodes[1:] {
 		n.must(t, "relevo join "+joinLine.FindStringSubmatch(said)[1])
 	}
-	said = n2.types(t, "deploy k3s --yes", 0, "n4 voter no it is an agent of another k3s cluster", "its k3s restarts for the virtual IP")
+	said = n1.types(t, "deploy k3s --yes", 0, "n4 voter no it is an agent of another k3s cluster", "its k3s restarts for the virtual IP")
 	if want := verdictOK("n1") + " in term 3, 2 standbys ready"; !strings.Contains(strings.Join(strings.Fields(overlookSlowAPI(said)), " "), want) {
 		t.Fatalf("it does not say %q", want)
 	}

@@ -33,6 +33,8 @@ type bareCluster struct {
 	settings string // more lines of configuration, which found gives to the members
 	n4Works  bool   // deployWithProvisioner makes n4 a worker; else it gets no k3s
 
+	hasMembers bool // found uses the token of `init`; else all hosts are servers
+
 	mu     sync.Mutex
 	files  map[string][]byte // what the server gives out
 	breaks int               // the next so many transfers of the program break after a megabyte
@@ -148,6 +150,9 @@ func (c *bareCluster) found(t *testing.T, others ...*node) {
 		t.Fatalf("init does not tell the next steps:\n%s", said)
 	}
 	c.token = m[1]
+	if !c.hasMembers {
+		c.token = c.newToken(c.nodes[0], "--uses 8", asServer)
+	}
 	for _, n := range others {
 		n.must(t, "relevo join "+c.token)
 	}

@@ -99,7 +99,7 @@ func (c *cluster) foundDomain(ctx context.Context, deb, name, network string, no
 		return err
 	}
 	for _, n := range nodes[1:] {
-		invitation, err := nodes[0].Run(ctx, "relevo", "invite", n.Name)
+		invitation, err := nodes[0].inviteServer(ctx, n)
 		if err == nil {
 			err = n.pipe(ctx, strings.NewReader(invitation), "sh", "-c", "relevo join - && systemctl start --no-block relevo")
 		}

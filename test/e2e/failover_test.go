@@ -87,11 +87,20 @@ func (c *cluster) waitNoProblems(except ...string) {
 		for _, text := range except {
 			st.Problems = slices.DeleteFunc(st.Problems, func(p api.Problem) bool { return strings.Contains(p.What, text) })
 		}
-		if err == nil && st.Degraded() {
+		if err == nil && isDegraded(st) {
 			err = fmt.Errorf("%+v", st.Problems)
 		}
 		return err
 	}))
+}
+
+// isDegraded overlooks what a status asks for after an upgrade, and after a server was removed or replaced.
+// TestUpgrade and TestRights follow that advice.
+func isDegraded(s api.Status) bool {
+	s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), func(p api.Problem) bool {
+		return p.Code == api.CodeUnrestricted || p.Code == api.CodeKeyExposed
+	})
+	return s.Degraded()
 }
 
 // checkExpired checks that a watch from a revision of the old master gets 410 Gone.

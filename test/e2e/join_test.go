@@ -155,9 +155,21 @@ func (c *cluster) initOnTwoHosts() {
 	}
 }
 
-// newToken returns a new token. args are further arguments of `relevo token create`.
+// asServer is the shell's word for the flag that admits a server. In earlier releases every host is one. Most tests type
+// their commands on the host that no fault hits, so they make all hosts servers. TestRights has members.
+const asServer = "$(relevo invite --help | grep -om1 -e --server)"
+
+// inviteServer returns an invitation that makes another host a server.
+func (n *node) inviteServer(ctx context.Context, other *node) (string, error) {
+	return n.Script(ctx, "relevo invite "+other.Name+" "+asServer)
+}
+
+// newToken returns a new token. args are further arguments of `relevo token create`; without any it admits a server.
 func (c *cluster) newToken(on *node, args ...string) string {
 	c.t.Helper()
+	if len(args) == 0 {
+		args = []string{asServer}
+	}
 	firstGuest := refusals{"the first guest waits for"}
 	return tokenIn(c.t, on.repeat(c.t, "token create "+strings.Join(args, " "), whileAgentStarts, whileArbiterChanges, whileCAChanges, firstGuest))
 }

@@ -127,6 +127,7 @@ func TestManualK3s(t *testing.T) {
 		_, err := n.Script(stepContext(t), "printf '"+strings.ReplaceAll(ofServer, "\n", `\n`)+"' >>/etc/rancher/k3s/server.yaml")
 		ok(t, err)
 	}
+	pi1.typeManual(t, manualLines(t, "k3s.md", "On pi1 again"))
 	ok(t, hosts.Until(within(t, 3*time.Minute), "two ready standbys and no problems", func(ctx context.Context) error {
 		s, err := pi1.status(ctx)
 		if err != nil {

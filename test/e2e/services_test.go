@@ -58,7 +58,7 @@ func newMembers(t *testing.T, extra func(name string) string) *cluster {
 	_, err = c.nodes[0].Run(ctx, "relevo", "init", "--no-start")
 	ok(t, err)
 	for _, n := range c.nodes[1:] {
-		invitation, err := c.nodes[0].Run(ctx, "relevo", "invite", n.Name)
+		invitation, err := c.nodes[0].inviteServer(ctx, n)
 		ok(t, err)
 		ok(t, n.pipe(ctx, strings.NewReader(invitation), "relevo", "join", "-"))
 	}

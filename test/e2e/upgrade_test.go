@@ -75,6 +75,20 @@ func rollingUpgradeTest(t *testing.T) {
 	n4.checkRefusal(t, "dpkg -i /root/relevo.deb")
 	n4.must(t, "unshare --mount sh -c 'mount -t tmpfs none /run; dpkg -i /root/relevo.deb'") // A chroot has no systemd either.
 	n4.must(t, "apt-get install -y --reinstall /root/relevo.deb")
+
+	t.Log("the cluster is restricted")
+	master.types(t, "restrict --yes", 1, oldMaster.Name, "it runs an earlier release")
+	c.upgradeHost(t, oldMaster)
+	c.waitStandbys(master)
+	n4.waitPrints(t, "relevo status || true", "sudo relevo restrict")
+	w = c.startPatientWriter()
+	master.types(t, "restrict --yes", 0, "becomes a member")
+	c.waitRotated(master, "the CA")
+	n4.waitPrints(t, "test -e /etc/relevo/pki/ca.key || echo gone", "gone")
+	n4.types(t, "pause", 1, onlyServers)
+	n4.waitPrints(t, "relevo status", verdictOK(master.Name))
+	c.goesOn(w, "the restriction", 4)
+	c.checkNothingLost(w)
 }
 
 func stoppedUpgradeTest(t *testing.T, release string) {
@@ -229,7 +243,7 @@ func (c *cluster) waitSameStatus(master string, standbys int, lost string) {
 				return fmt.Errorf("the master is %+v", s.Master)
 			case len(s.Standbys) != standbys || slices.ContainsFunc(s.Standbys, func(b api.Standby) bool { return !b.Ready }):
 				return fmt.Errorf("the standbys are %+v", s.Standbys)
-			case lost == "" && (s.Degraded() || !s.Failover.Possible),
+			case lost == "" && (isDegraded(s) || !s.Failover.Possible),
 				lost != "" && !slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, lost) }):
 				return fmt.Errorf("the problems are %+v", s.Problems)
 			}

@@ -101,7 +101,7 @@ func (c *cluster) writeTrust(h *host) {
 		must(c.t, errors.Join(err, db.Close()))
 	} else {
 		first := c.hosts[0].dir
-		text, err := peer.Invite(filepath.Join(first, "pki"), filepath.Join(first, "gossip.key"), h.name)
+		text, err := peer.Invite(filepath.Join(first, "pki"), filepath.Join(first, "gossip.key"), h.name, peer.Server)
 		must(c.t, err)
 		_, err = peer.Accept(text, pki, key)
 		must(c.t, err)

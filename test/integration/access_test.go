@@ -17,7 +17,7 @@ import (
 // TestAccess: with an access, a person outside the cluster may do what its role allows, at any member,
 // until it is revoked or ends. All of it is in the audit.
 func TestAccess(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		w.Ready("n1", 1)
 		refused := func(what string, err error, why string) {
 			t.Helper()
@@ -125,13 +125,15 @@ func TestAccess(t *testing.T) {
 		time.Sleep(time.Second) // a certificate is valid until the end of its last second
 		_, err = viewer.Status(t.Context())
 		refused("a new connection after that", err, "by the clock of this host")
-		// The arbiter signs: a host without the CA's key can create an access, too.
+		// Another server signs: one without the CA's key can create an access, too.
 		os.Remove(filepath.Join(w.Host("n2").Config.Peer.PKIDir, "ca.key"))
 		tablet := testcluster.AccessClient(t, w, "n2", api.AccessRequest{Name: "tablet", Role: api.Viewer, Seconds: 3600}, "n2")
 		if _, err := tablet.Status(t.Context()); err != nil {
 			t.Error(err)
 		}
-		os.Remove(filepath.Join(w.Host(w.Host("n1").Arbiter()).Config.Peer.PKIDir, "ca.key"))
+		for _, h := range w.Hosts {
+			os.Remove(filepath.Join(h.Config.Peer.PKIDir, "ca.key"))
+		}
 		_, err = w.Host("n1").Ask().AccessCreate(t.Context(), api.AccessRequest{Name: "x", Role: api.Viewer, Seconds: 3600, PublicKey: make([]byte, 32)})
 		refused("create where nobody can sign", err, "CA's key")
 		for what, r := range map[string]api.AccessRequest{
@@ -151,7 +153,7 @@ func TestAccess(t *testing.T) {
 // TestAccessAtOnce: the file of an access works at every member at once, wherever it was created. A
 // member that is asked with a revoked one calls the arbiter now and then, not at each request.
 func TestAccessAtOnce(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+ m4+", func(t *testing.T, w *testcluster.World) {
 		w.Ready("n1", 1)
 		var last *api.Client
 		for _, at := range []string{"n1", "v3", "m4"} {

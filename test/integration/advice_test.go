@@ -42,6 +42,7 @@ func (o *operator) run(command string) error {
 	}
 	words := strings.Fields(command)
 	order := api.Order{Verb: api.Verb(words[0]), Force: slices.Contains(words, "--force"), DryRun: slices.Contains(words, "--dry-run")}
+	order.Finish = slices.Contains(words, "--finish")
 	if len(words) > 1 && words[1][0] != '-' {
 		order.To = words[1]
 	}
@@ -56,11 +57,14 @@ func (o *operator) run(command string) error {
 	return err
 }
 
-// addHost creates a token with the given flags, and joins a new candidate with it.
+// addHost creates a token with the given flags, and joins a new host with it. A server is a candidate.
 func (o *operator) addHost(flags []string) error {
 	w, n := o.w, len(o.w.Hosts)+1
-	name, ip := fmt.Sprint("n", n), fmt.Sprint("10.0.0.", n)
-	var spec api.TokenSpec
+	name, ip := fmt.Sprint("v", n), fmt.Sprint("10.0.0.", n)
+	spec := api.TokenSpec{Server: slices.Contains(flags, "--server")}
+	if spec.Server {
+		name = fmt.Sprint("n", n)
+	}
 	if len(flags) >= 2 && flags[0] == "--replace" {
 		spec = api.TokenSpec{Node: flags[1], Replace: true}
 	}
@@ -189,7 +193,7 @@ func TestAdvice(t *testing.T) {
 			t.Run(tt.name+"/"+pick, func(t *testing.T) {
 				testcluster.Founded(t, tt.hosts, func(t *testing.T, w *testcluster.World) {
 					w.Enrolled(len(w.Hosts))
-					w.Keyed(len(w.Hosts) - strings.Count(tt.hosts, "m"))
+					w.Keyed()
 					for _, fault := range tt.faults {
 						fault(w)
 					}
@@ -220,7 +224,7 @@ func TestAdvice(t *testing.T) {
 func TestAdviceForNewCard(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(3)
-		w.Keyed(3)
+		w.Keyed()
 		w.Host("n1").Shutdown()
 		time.Sleep(time.Minute)
 		o := &operator{w, w.Host("n2")}

@@ -31,7 +31,7 @@ func TestCATwice(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3 m4 m5", func(t *testing.T, w *testcluster.World) {
 		n1, m4, m5 := w.Host("n1"), w.Host("m4"), w.Host("m5")
 		w.Enrolled(5)
-		w.Keyed(3)
+		w.Keyed()
 		first := n1.Identity().IssuingCA()
 		m4.Crash()
 		w.Missed(m4.Name)
@@ -62,7 +62,7 @@ func TestCAFailover(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		n1, n2, m4 := w.Host("n1"), w.Host("n2"), w.Host("m4")
 		w.Enrolled(4)
-		w.Keyed(3)
+		w.Keyed()
 		former := n1.Identity().IssuingCA()
 		m4.Crash()
 		w.Missed(m4.Name)
@@ -88,7 +88,7 @@ func TestFormerCAKept(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		n1 := w.Host("n1")
 		w.Enrolled(3)
-		w.Keyed(3)
+		w.Keyed()
 		loot := w.Host("n2").CopySecrets()
 		former := n1.Identity().IssuingCA()
 		w.RotateCA(api.Order{})
@@ -125,7 +125,7 @@ func TestCACancel(t *testing.T) {
 		n1, m4, m5 := w.Host("n1"), w.Host("m4"), w.Host("m5")
 		w.Steady("n1", 1)
 		w.Enrolled(5)
-		w.Keyed(3)
+		w.Keyed()
 		former := n1.Identity().IssuingCA()
 		cancel := func() (api.Done, error) { return n1.Order(api.Order{Verb: api.VerbRotateCancel, To: "ca"}) }
 		if done, err := cancel(); err != nil || !done.Unchanged {
@@ -214,7 +214,7 @@ func TestCAArbiter(t *testing.T) {
 				n1, away := w.Host("n1"), w.Host("m6") // the change has to wait for it
 				w.Steady("n1", 1)
 				w.Enrolled(6)
-				w.Keyed(5)
+				w.Keyed()
 				former := n1.Identity().IssuingCA()
 				away.Crash()
 				w.Missed(away.Name)

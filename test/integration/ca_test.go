@@ -13,11 +13,11 @@ import (
 // TestCA: a voter is stolen and removed, and the CA is changed. The master goes on, every member gets a
 // certificate by the new CA, and the stolen key of the former CA opens nothing.
 func TestCA(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3 v4 m5", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+ v4+ m5+", func(t *testing.T, w *testcluster.World) {
 		n1 := w.Host("n1")
 		w.Steady("n1", 1)
 		w.Enrolled(5)
-		w.Keyed(3)
+		w.Keyed()
 		former := n1.Identity().IssuingCA()
 		var stolen *testcluster.Host
 		for _, h := range w.Hosts[1:] {
@@ -77,9 +77,10 @@ func TestCA(t *testing.T) {
 		op = testcluster.AccessClient(t, w, "m5", api.AccessRequest{Name: "laptop", Role: api.Operator, Seconds: 36000}, "m5")
 		w.Until(10*time.Second, "the new file works, also with a member that does not vote", func() bool { _, err := op.Status(t.Context()); return err == nil })
 		m5 := w.Host("m5")
-		if l, err := m5.Ask().AccessList(t.Context()); err != nil || len(l.Access) != 1 || l.Access[0].Name != "laptop" {
-			t.Errorf("%+v, %v", l, err)
-		}
+		w.Until(time.Minute, "m5 lists it", func() bool {
+			l, err := m5.Ask().AccessList(t.Context())
+			return err == nil && len(l.Access) == 1 && l.Access[0].Name == "laptop"
+		})
 		if _, err := m5.Ask().AccessRevoke(t.Context(), "laptop"); err != nil {
 			t.Error(err)
 		}
@@ -132,7 +133,7 @@ func TestCAAway(t *testing.T) {
 						away = w.Host("v4")
 					}
 				}
-				w.Until(time.Minute, "only voters keep the CA's key", func() bool { return away.HasCA() == vote })
+				w.Keyed()
 				former := n1.Identity().IssuingCA()
 				loot := n1.CopySecrets()
 				away.Crash()
@@ -187,7 +188,7 @@ func TestCAFinish(t *testing.T) {
 		n1, away := w.Host("n1"), w.Host("m4")
 		w.Steady("n1", 1)
 		w.Enrolled(4)
-		w.Keyed(3)
+		w.Keyed()
 		former := n1.Identity().IssuingCA()
 		finish := api.Order{Verb: api.VerbRotate, To: "ca", Finish: true}
 		if done, err := n1.Order(finish); err != nil || !done.Unchanged {

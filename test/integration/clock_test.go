@@ -78,9 +78,9 @@ func TestWrongClock(t *testing.T) {
 func TestClockAndExpiry(t *testing.T) {
 	for _, ahead := range []time.Duration{-testcluster.Months, testcluster.Months} {
 		t.Run(ahead.String(), func(t *testing.T) {
-			testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+			testcluster.Founded(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 				v3 := w.Host("v3")
-				w.Keyed(3)
+				w.Keyed()
 				w.Until(time.Minute, "v3 is the arbiter", v3.IsArbiter)
 				v3.Ahead.Store(int64(ahead))
 				token := w.Token("n1", api.TokenSpec{TTL: 120, Uses: 2})

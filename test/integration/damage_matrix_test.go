@@ -54,7 +54,7 @@ func TestDamagedFiles(t *testing.T) {
 	if slow {
 		rare = slices.Concat(featureFiles, snapshotFiles)
 	}
-	testcluster.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	testcluster.RunSerial(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		startWithHistory(w)
 		for _, h := range w.Hosts {
 			for _, file := range slices.Concat(keptFiles(h), rare) {
@@ -74,7 +74,7 @@ func TestDamagedFiles(t *testing.T) {
 			fault := fileFaults[k%3]
 			c := fileCase{hosts[k/6], file, fault.change, k%6 >= 3}
 			t.Run(fmt.Sprintf("%.32s,%s,%s,running=%v", strings.ReplaceAll(file, "/", "_"), fault.name, roles[c.host], c.running), func(t *testing.T) {
-				testcluster.Run(t, "n1 n2 v3", c.play)
+				testcluster.Run(t, "n1 n2 v3+", c.play)
 			})
 		}
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 func onFiles(t *testing.T, f func(t *testing.T, w *testcluster.World)) {
-	testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	testcluster.Run(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		w.StartOnFiles()
 		f(t, w)
 	})

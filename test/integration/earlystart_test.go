@@ -12,7 +12,7 @@ import (
 // TestUnitsWaitForTheDatastore: a control plane that a person starts during a takeover would serve the datastore
 // that is about to be put aside.
 func TestUnitsWaitForTheDatastore(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		disk := make(chan struct{})
 		n2 := w.Host("n2")
 		n2.HangDisk(disk)

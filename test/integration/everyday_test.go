@@ -18,7 +18,7 @@ func leveled(w *testcluster.World) {
 	w.T.Helper()
 	w.Until(time.Minute, "the feature level is recorded", func() bool {
 		for _, h := range w.Hosts {
-			if h.IsServer(h.Name) && h.State().Tenure().Level != lease.Level {
+			if h.InRaft(h.Name) && h.State().Tenure().Level != lease.Level {
 				return false
 			}
 		}

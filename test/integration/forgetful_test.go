@@ -68,7 +68,7 @@ func TestForgetfulVoter(t *testing.T) {
 		overlay(gone)
 		forgetAndBoot(gone)
 		w.Until(2*time.Minute, "another host has its vote", func() bool {
-			return len(n1.Voters()) == 3 && !n1.IsServer(gone.Name) && n1.IsVoter(idle.Name)
+			return len(n1.Voters()) == 3 && !n1.InRaft(gone.Name) && n1.IsVoter(idle.Name)
 		})
 		w.Sees(gone.Name, api.RoleMember)
 		p, _ := findProblem(n1, gone.Name+": "+gone.Dir+" lies in memory")
@@ -79,7 +79,7 @@ func TestForgetfulVoter(t *testing.T) {
 			forgetAndBoot(gone)
 			w.Until(time.Minute, gone.Name+" is heard", func() bool { return n1.Hears(gone.Name) })
 			time.Sleep(20 * time.Second)
-			if gone.Arbiter() != "" || len(gone.Voters()) > 0 || n1.IsServer(gone.Name) {
+			if gone.Arbiter() != "" || len(gone.Voters()) > 0 || n1.InRaft(gone.Name) {
 				t.Fatalf("%s takes part in raft: arbiter %q, voters %v", gone.Name, gone.Arbiter(), gone.Voters())
 			}
 		}

@@ -28,14 +28,14 @@ func TestJoin(t *testing.T) {
 		n1.Boot()
 		w.Until(time.Minute, "n1 is the master", func() bool { return w.Master() == "n1" && n1.IsArbiter() })
 
-		two := w.Token("n1", api.TokenSpec{Uses: 2})
+		two := w.Token("n1", api.TokenSpec{Uses: 2, Server: true})
 		n2.JoinAndBoot(two, "n1")
 		v3.JoinRefused("used-up", useUp(w, two, v3), "v4", "n1")
 		v3.JoinAndBoot(w.Token("n1", api.TokenSpec{}), "n1")
 		w.Ready("n1", 1)
 
 		// A member that cannot let a host in names one that can.
-		late := w.Token("v3", api.TokenSpec{TTL: 60, Node: "v4"})
+		late := w.Token("n2", api.TokenSpec{TTL: 60, Node: "v4"})
 		v4.JoinRefused("other-name", late, "v5", "v3")
 		v4.JoinRefused("name-taken", w.Token("n2", api.TokenSpec{}), "n2", "n1")
 		v4.JoinRefused("unknown", peer.NewToken(n1.Identity()), "v4", "n1")
@@ -52,7 +52,7 @@ func TestJoin(t *testing.T) {
 		}
 		v4.JoinAndBoot(w.Token("n1", api.TokenSpec{}), "n1", "v3")
 
-		list, err := v3.Ask().Tokens(t.Context())
+		list, err := n2.Ask().Tokens(t.Context())
 		var states []string
 		for _, k := range list.Tokens {
 			states = append(states, k.State)
@@ -69,7 +69,7 @@ func TestJoin(t *testing.T) {
 func TestJoinAtVoterThatIsBehind(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(4)
-		w.Keyed(3)
+		w.Keyed()
 		v3, m4 := w.Host("v3"), w.Host("m4")
 		w.Cut(v3, w.Host("n1"), true)
 		w.Cut(v3, w.Host("n2"), true)
@@ -126,7 +126,7 @@ func TestJoinCandidacy(t *testing.T) {
 		w.Start()
 		w.Steady("n1", 1)
 		w.Enrolled(4)
-		w.Keyed(3)
+		w.Keyed()
 		in, err := m4.Join(w.Token("n1", api.TokenSpec{}), "m5", "v3")
 		if err != nil {
 			t.Fatal(err)
@@ -258,7 +258,7 @@ func TestVoterReplaced(t *testing.T) {
 func TestReplacementRevokesSpareTokens(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(4)
-		w.Keyed(3)
+		w.Keyed()
 		w.Host("m4").Crash()
 		w.Missed("m4")
 		replace := api.TokenSpec{Node: "m4", Replace: true}

@@ -80,7 +80,7 @@ func TestKubernetesServices(t *testing.T) {
 // TestKubernetesSwitchover: after a switchover the former master offers the Services until the next one
 // does, so that no member lists nothing in between.
 func TestKubernetesSwitchover(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 n3 v4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 n3 v4+", func(t *testing.T, w *testcluster.World) {
 		w.Services.Put("web")
 		servicesListed(w, "web@n1", "n1", "n2", "n3", "v4")
 		w.Services.Mu.Lock()

@@ -105,7 +105,7 @@ func TestBlackoutUnderWrites(t *testing.T) {
 	} {
 		for _, returns := range []bool{true, false}[:1+min(1, len(c.waits))] {
 			t.Run(c.name+map[bool]string{false: ", for good"}[returns], func(t *testing.T) {
-				testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+				testcluster.Run(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 					n1, _ := foundStoring(w)
 					endBusy := func() {}
 					if c.busy != "" {

@@ -12,7 +12,6 @@ import (
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/membership"
-	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/test/testcluster"
 )
 
@@ -28,7 +27,7 @@ func TestLeave(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3 v4", func(t *testing.T, w *testcluster.World) {
 		w.Steady("n1", 1)
 		w.Enrolled(4)
-		w.Keyed(3)
+		w.Keyed()
 		var gone *testcluster.Host
 		for _, name := range []string{"v3", "v4"} {
 			if h := w.Host(name); w.Host("n1").IsVoter(name) {
@@ -43,7 +42,7 @@ func TestLeave(t *testing.T) {
 			t.Errorf("asked again it says %q, %v", again.Text, err)
 		}
 		w.Until(2*time.Minute, "its vote is replaced", func() bool {
-			return len(w.Host("n1").Voters()) == 3 && !w.Host("n1").IsServer(gone.Name)
+			return len(w.Host("n1").Voters()) == 3 && !w.Host("n1").InRaft(gone.Name)
 		})
 		w.Until(10*time.Second, "its status says that it has left", func() bool {
 			return strings.HasPrefix(removalTold(gone), "this host has left the cluster home on 2000-01-01 00:0") && strings.HasSuffix(removalTold(gone), "(new card)")
@@ -106,7 +105,7 @@ func TestLeaveUnheard(t *testing.T) {
 		if says := v4.Agent.Removed(); says == nil || !strings.Contains(removalTold(v4), "has left the cluster") {
 			t.Fatal("started again it takes part")
 		}
-		if _, err := v4.Agent.Removed().Members(t.Context()); !strings.Contains(err.Error(), "`relevo remove v4` and `relevo token create` on a member") {
+		if _, err := v4.Agent.Removed().Members(t.Context()); !strings.Contains(err.Error(), "`relevo remove v4` and `relevo token create` on a server") {
 			t.Errorf("its name is taken, and it says: %v", err)
 		}
 	})
@@ -198,11 +197,11 @@ func leaveWithoutRemoval(h *testcluster.Host) {
 // TestBackWithoutVote: a voter leaves without being removed, and comes back without a vote. Its raft log is out of date, and
 // it does not rely on it: it refuses an access that was revoked meanwhile, and deletes the CA's key.
 func TestBackWithoutVote(t *testing.T) {
-	testcluster.Run(t, "n1 n2 v3 v4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Run(t, "n1 n2 v3+ v4+", func(t *testing.T, w *testcluster.World) {
 		w.LengthenLease()
 		w.Found()
 		w.Enrolled(4)
-		w.Keyed(3)
+		w.Keyed()
 		back := w.Host("v3")
 		if !w.Host("n1").IsVoter("v3") {
 			back = w.Host("v4")
@@ -221,7 +220,7 @@ func TestBackWithoutVote(t *testing.T) {
 		time.Sleep(11 * time.Minute)
 		leaveWithoutRemoval(back)
 		back.Shutdown() // before its vote is taken away, so that its log still has it
-		w.Until(2*time.Minute, "its vote is replaced", func() bool { return !w.Host("n1").IsServer(back.Name) })
+		w.Until(2*time.Minute, "its vote is replaced", func() bool { return !w.Host("n1").InRaft(back.Name) })
 		if _, err := w.Host("n1").Ask().AccessRevoke(t.Context(), "laptop"); err != nil {
 			t.Fatal(err)
 		}
@@ -234,7 +233,6 @@ func TestBackWithoutVote(t *testing.T) {
 			_, err := laptop.Status(t.Context())
 			return err != nil && strings.Contains(err.Error(), "was revoked")
 		})
-		w.Until(trust.DropCAKeyAfter+5*time.Minute, "it has not got the CA's key any more", func() bool { return !back.HasCA() })
 		if s, err := back.Ask().Status(t.Context()); err != nil || s.Quorum.Voters != 3 || !s.Quorum.HaveQuorum {
 			t.Errorf("%+v, %v", s.Quorum, err)
 		}

@@ -48,7 +48,7 @@ func TestSilentLossNegativeControls(t *testing.T) {
 		t.Run(off, func(t *testing.T) {
 			losses.SwitchOff(off)
 			defer losses.SwitchOff("")
-			testcluster.RunSerial(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+			testcluster.RunSerial(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 				w.StartReplicating()
 				if reported, pinned := loseToAbsentStandby(w); pinned || reported != (off == "pin") {
 					t.Errorf("reported: %v, pinned: %v", reported, pinned)

@@ -92,7 +92,7 @@ var rewinds = []struct {
 	}},
 	{"image of an earlier mastership", "n1 n2 v3", "", rewindTwoTerms},
 	{"lone voter of an earlier term", "n1 n2", "", func(w *testcluster.World) uint64 {
-		w.Keyed(2)
+		w.Keyed()
 		last, n2 := rewindTwoTerms(w), w.Host("n2")
 		for _, h := range w.Hosts {
 			if p := awaitProblem(h, api.CodeNoQuorumRenewal); !strings.Contains(p.Do, "`sudo relevo recover` on n2") || w.Master() != "" {
@@ -177,7 +177,7 @@ func TestOutdatedWayOut(t *testing.T) {
 		"resume":              {Verb: api.VerbResume},
 	} {
 		t.Run(command, func(t *testing.T) {
-			testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+			testcluster.Founded(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 				v3, paused := w.Host("v3"), order.Verb == api.VerbResume
 				if paused {
 					v3.MustOrder(api.Order{Verb: api.VerbPause})
@@ -220,7 +220,7 @@ func loseToAbsentStandby(w *testcluster.World) (reported, pinned bool) {
 }
 
 func TestLossUntilAcknowledged(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+ m4+", func(t *testing.T, w *testcluster.World) {
 		if reported, pinned := loseToAbsentStandby(w); !reported || !pinned {
 			t.Fatalf("reported: %v, pinned: %v", reported, pinned)
 		}
@@ -259,7 +259,7 @@ func TestLossOutlastsItsHost(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+			testcluster.Founded(t, "n1 n2 v3+ m4+", func(t *testing.T, w *testcluster.World) {
 				loseToAbsentStandby(w)
 				bootHosts(w, "m4")
 				time.Sleep(30 * time.Second)

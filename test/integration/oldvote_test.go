@@ -270,9 +270,9 @@ func TestPromisesElsewhere(t *testing.T) {
 // TestRecoverBesideOldVote: a voter has an older copy of its vote, and the master is lost at the same
 // time. The third voter cannot renew that vote alone. A person has it go on, and promotes the standby.
 func TestRecoverBesideOldVote(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
-		w.Keyed(3)
+		w.Keyed()
 		n2.Shutdown()
 		putBack := keepVote(n2)
 		n2.Boot()

@@ -77,7 +77,7 @@ func TestFirstStartFails(t *testing.T) {
 // TestEmptyJournal: a disk that reported a write too early leaves an empty journal after a power cut.
 // The master goes on with its own datastore, in the first term and after a promotion.
 func TestEmptyJournal(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		for term, name := range []string{1: "n1", 2: "n2"} {
 			if term == 0 {
 				continue

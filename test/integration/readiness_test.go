@@ -32,7 +32,7 @@ func whyOf(w *testcluster.World, name string) string {
 // agent starts anew after the master is lost. A newer one is promoted, and the status warns before that it
 // would be an upgrade.
 func TestVersionSkew(t *testing.T) {
-	testcluster.Run(t, "n1 n2 n3 v4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Run(t, "n1 n2 n3 v4+", func(t *testing.T, w *testcluster.World) {
 		n1, n2, n3 := w.Host("n1"), w.Host("n2"), w.Host("n3")
 		n1.InstallVersion("v1.34.1")
 		n2.InstallVersion("v1.33.9")
@@ -159,7 +159,7 @@ func TestStandbyUnits(t *testing.T) {
 // TestVerifyAndRehearse: a person on any host can have a standby checked, and the status shows the
 // results. Other hosts refuse.
 func TestVerifyAndRehearse(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 n3 v4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 n3 v4+", func(t *testing.T, w *testcluster.World) {
 		v4 := w.Host("v4")
 		testcluster.VerifyAndRehearse(t, v4, "n2")
 		for node, want := range map[string]string{"n1": "is the master", "v4": "keeps no replica", "n9": "no member"} {

@@ -168,7 +168,7 @@ func TestRecoverThree(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		n1, n2, v3, m4 := w.Host("n1"), w.Host("n2"), w.Host("v3"), w.Host("m4")
 		w.Enrolled(4)
-		w.Keyed(3)
+		w.Keyed()
 		for _, h := range []*testcluster.Host{n2, m4} {
 			if _, err := h.Order(api.Order{Verb: api.VerbRecover, To: "n1"}); err == nil {
 				t.Errorf("%s goes on alone, and no host is lost", h.Name)
@@ -180,7 +180,7 @@ func TestRecoverThree(t *testing.T) {
 		recoverRefused(n2, "n1,v3", "wait: a host that reboots")
 		recoverable(n2)
 		recoverRefused(n2, "n1", "the missing voters are n1,v3, but the order names n1")
-		recoverRefused(m4, "n1,v3", "run this on a candidate")
+		m4.RefusesOrder(api.Order{Verb: api.VerbRecover, To: "n1,v3"}, "only servers")
 		recoverWithout(n2, "n1,v3")
 		w.Until(time.Minute, "n2 serves", func() bool { return w.Master() == "n2" && n2.Phase() == lease.Master })
 		w.Until(2*time.Minute, "m4 follows", func() bool {
@@ -194,7 +194,7 @@ func TestRecoverThree(t *testing.T) {
 		}
 		for _, h := range []*testcluster.Host{n1, v3} { // each is a member again after joining
 			h.Shutdown()
-			h.JoinAndBoot(w.Token("n2", api.TokenSpec{}), "n2")
+			h.JoinAndBoot(w.Token("n2", api.TokenSpec{Server: h == n1}), "n2")
 		}
 		w.Until(3*time.Minute, "three vote again, and n2 may be lost", func() bool {
 			j, err := n2.Agent.Mastership.Forecast(t.Context())
@@ -208,7 +208,7 @@ func TestRecoverThree(t *testing.T) {
 func TestRecoverAfterRestart(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
 		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
-		w.Keyed(3)
+		w.Keyed()
 		for i, to := range []string{"n2", "n1"} {
 			if _, err := n1.Order(api.Order{Verb: api.VerbSwitchover, To: to}); err != nil {
 				t.Fatal(err)
@@ -327,7 +327,7 @@ func TestRecoverRefused(t *testing.T) {
 // withVotelessCandidate runs a test in which n1, v2 and v3 vote. n4 boots later, since it would get the vote of a host
 // that gossip finds late.
 func withVotelessCandidate(t *testing.T, f func(t *testing.T, w *testcluster.World)) {
-	testcluster.Run(t, "n1 v2 v3 n4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Run(t, "n1 v2+ v3 n4", func(t *testing.T, w *testcluster.World) {
 		w.Host("n1").Adopt(100)
 		for _, h := range w.Hosts[:3] {
 			h.Boot()
@@ -344,14 +344,13 @@ func TestRecoverVoter(t *testing.T) {
 	withVotelessCandidate(t, func(t *testing.T, w *testcluster.World) {
 		n1, v2, v3, n4 := w.Host("n1"), w.Host("v2"), w.Host("v3"), w.Host("n4")
 		w.Enrolled(4)
-		w.Keyed(3)
+		w.Keyed()
 		if n4.IsVoter("n4") {
 			t.Fatal("n4 votes: this proves nothing")
 		}
 		n1.Crash()
 		v3.Crash()
 		time.Sleep(ops.MinAbsence + time.Minute)
-		recoverRefused(n4, "n1,v3", "type `sudo relevo recover` on v2 instead, which has the key")
 		p := recoverable(v2)
 		if c := p.Checks[len(p.Checks)-1]; p.To != "" || c.Do != "then promote n4 with `sudo relevo failover n4 --force`" {
 			t.Errorf("v2 cannot be the master, and the plan is %+v", p)
@@ -374,7 +373,7 @@ func TestRecoverPaused(t *testing.T) {
 	withVotelessCandidate(t, func(t *testing.T, w *testcluster.World) {
 		n1, n4 := w.Host("n1"), w.Host("n4")
 		w.Enrolled(4)
-		w.Keyed(3)
+		w.Keyed()
 		w.Until(2*time.Minute, "n4 is the master", func() bool {
 			_, _ = n1.Order(api.Order{Verb: api.VerbStepDown, To: "n4"})
 			return w.Master() == "n4" && n4.Phase() == lease.Master

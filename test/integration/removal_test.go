@@ -86,7 +86,7 @@ func TestRemovedMany(t *testing.T) {
 // TestRemovedArbiter: a stolen host that is the arbiter is removed like any other member, whether it
 // agrees or not. The master goes on.
 func TestRemovedArbiter(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3 v4 m5", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+ v4+ m5+", func(t *testing.T, w *testcluster.World) {
 		w.Enrolled(5)
 		n1 := w.Host("n1")
 		for _, on := range []string{"n1", "m5"} {
@@ -127,7 +127,7 @@ func TestArbiterStaysForRemoval(t *testing.T) {
 // TestRemoval: every member refuses a removed one at once, and a member that was away does as soon as it
 // is back. The gossip key that the removed host knows is changed. Another board can take its name.
 func TestRemoval(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3 v4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+ v4+", func(t *testing.T, w *testcluster.World) {
 		n1, v4 := w.Host("n1"), w.Voteless()
 		w.Steady("n1", 1)
 		w.Enrolled(4)

@@ -49,7 +49,7 @@ func removalTold(h *testcluster.Host) string {
 // TestRemoved: a removed host says who removed it and why, whether it was on at that time or not. It
 // still does after a restart, and joins again with a token.
 func TestRemoved(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+ m4+", func(t *testing.T, w *testcluster.World) {
 		n1, n2, m4 := w.Host("n1"), w.Host("n2"), w.Host("m4")
 		w.Steady("n1", 1)
 		w.Enrolled(4)
@@ -70,7 +70,9 @@ func TestRemoved(t *testing.T) {
 		w.Until(time.Minute, "no status shows them", func() bool {
 			v, err := n1.Ask().Members(t.Context())
 			s, err2 := n1.Ask().Status(t.Context())
-			told := slices.ContainsFunc(s.Problems, func(p api.Problem) bool { return strings.Contains(p.What, "m4") || strings.Contains(p.What, "n2") })
+			told := slices.ContainsFunc(s.Problems, func(p api.Problem) bool {
+				return p.Code != api.CodeKeyExposed && (strings.Contains(p.What, "m4") || strings.Contains(p.What, "n2"))
+			})
 			return err == nil && err2 == nil && !told && len(v.Members) == 2 && v.Members[0].Node == "n1" && v.Members[1].Node == "v3"
 		})
 		liar, _ := testcluster.FoundCluster(t)
@@ -130,7 +132,7 @@ func TestRemovedCA(t *testing.T) {
 		n1 := w.Host("n1")
 		w.Steady("n1", 1)
 		w.Enrolled(5)
-		w.Keyed(3)
+		w.Keyed()
 		was := n1.Identity().IssuingCA()
 		w.RotateCA(api.Order{}) // puts the CA into the roster
 		w.OneCA(was, w.Hosts...)
@@ -172,7 +174,7 @@ func TestRemovedCA(t *testing.T) {
 			if removalSaved(h) == "" {
 				t.Errorf("%s has forgotten it over a restart", h.Name)
 			}
-			h.JoinAndBoot(w.Token("n1", api.TokenSpec{}), "n1")
+			h.JoinAndBoot(w.Token("n1", api.TokenSpec{Server: h == off}), "n1")
 		}
 		w.Enrolled(5)
 		w.Until(2*time.Minute, "they are members again", func() bool {

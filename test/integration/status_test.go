@@ -16,7 +16,9 @@ import (
 // TestWithoutRaft: raft does not replicate to a host that is neither voter nor candidate. A person there
 // sees the same cluster as on any other host.
 func TestWithoutRaft(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Run(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+		w.AsOfRelease9() // Otherwise a host that takes orders has the log.
+		w.Found()
 		m4 := w.Host("m4")
 		if m4.Agent.Cluster.ReceivesRaftLog() {
 			t.Fatal("raft replicates to m4: this proves nothing")

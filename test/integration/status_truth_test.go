@@ -39,7 +39,7 @@ func TestStatusWithoutQuorum(t *testing.T) {
 // TestSwitchoverForced: a person has the master step down, though no standby has everything. The lease
 // runs out before the term is given back. The change is that person's, and no automatic failover.
 func TestSwitchoverForced(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		w.Host("n2").FreezeCopy()
 		if _, err := w.Host("n1").Write(); err != nil {
 			t.Fatal(err)

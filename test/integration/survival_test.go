@@ -28,7 +28,7 @@ func TestSurvivalIsProven(t *testing.T) {
 		"the voter's agent restarts":   {restart("v3"), "n2", "n1"},
 		"the standby reboots":          {func(w *testcluster.World) { w.Host("n2").Crash(); w.Host("n2").Boot() }, "v3", "n1"},
 		"a switchover": {func(w *testcluster.World) {
-			w.Host("v3").MustOrder(api.Order{Verb: api.VerbSwitchover, To: "n2"})
+			w.Host("n1").MustOrder(api.Order{Verb: api.VerbSwitchover, To: "n2"})
 		}, "v3", "n2"},
 	} {
 		t.Run(name, func(t *testing.T) {

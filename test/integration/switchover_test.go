@@ -25,7 +25,7 @@ func copyTold(w *testcluster.World, name string, want api.CopyAge) {
 // TestSwitchover: everything is checked before the master stops, the standby proves that it has all
 // data, and nothing is lost. A switchover that cannot work is refused with its reason.
 func TestSwitchover(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 n3 v4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 n3 v4+", func(t *testing.T, w *testcluster.World) {
 		n1 := w.Host("n1")
 		d, err := w.Host("v4").Order(api.Order{Verb: api.VerbSwitchover, To: "n3", DryRun: true})
 		if err != nil || d.Plan == nil || !d.Plan.Possible || d.Plan.From != "n1" || d.Plan.To != "n3" || d.Plan.Checked == 0 {
@@ -163,7 +163,7 @@ func TestSwitchoverAfterRestart(t *testing.T) {
 
 // TestSwitchoverAfterUpgrade: a standby whose agent has just started, and has caught up, keeps the term that it gets.
 func TestSwitchoverAfterUpgrade(t *testing.T) {
-	testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	testcluster.Run(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		foundWithLease(w, 30*time.Second, "v3")
 		n2 := w.Host("n2")
 		defer busyCard(n2)() // so that it is no storer
@@ -181,7 +181,7 @@ func TestSwitchoverAfterUpgrade(t *testing.T) {
 // TestSwitchoverFails: the standby is lost when the master has stopped, and no other has all data. The
 // old master goes on, and has lost nothing.
 func TestSwitchoverFails(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 n3 v4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 n3 v4+", func(t *testing.T, w *testcluster.World) {
 		n1, n2, n3 := w.Host("n1"), w.Host("n2"), w.Host("n3")
 		n3.FreezeCopy() // its copy is not old enough yet to rule it out
 		last, err := n1.Write()
@@ -210,7 +210,7 @@ func TestSwitchoverFails(t *testing.T) {
 
 // TestSwitchoverAnother: the same, but a third host has all data and becomes the master.
 func TestSwitchoverAnother(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 n3 v4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 n3 v4+", func(t *testing.T, w *testcluster.World) {
 		n1 := w.Host("n1")
 		last, err := n1.Write()
 		if err != nil {
@@ -255,7 +255,7 @@ func TestOrderlyStop(t *testing.T) {
 
 // TestSwitchoverOfLargeRows: an order from another host gets its answer, however slowly the copy is compared.
 func TestSwitchoverOfLargeRows(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
 		for range 200 {
 			if _, err := n1.Write(); err != nil {

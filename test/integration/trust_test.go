@@ -25,8 +25,8 @@ func TestCertificates(t *testing.T) {
 	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
 		w.Ready("n1", 1)
 		w.Enrolled(4)
-		w.Until(time.Minute, "the voters keep the CA's key, and nobody else does", func() bool {
-			return w.Host("n2").HasCA() && w.Host("v3").HasCA() && !w.Host("m4").HasCA()
+		w.Until(time.Minute, "the servers keep the CA's key, and nobody else does", func() bool {
+			return w.Host("n2").HasCA() && !w.Host("v3").HasCA() && !w.Host("m4").HasCA()
 		})
 		for _, h := range w.Hosts {
 			h.Crash()
@@ -62,7 +62,7 @@ func certificateEnd(h *testcluster.Host) time.Time {
 // TestGossipKeyRotation: the gossip key is changed while a master serves and one member is away. No
 // member is lost from gossip. Tokens can be withdrawn in the same way.
 func TestGossipKeyRotation(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3 v4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+ v4+", func(t *testing.T, w *testcluster.World) {
 		n1, away := w.Host("n1"), w.Voteless()
 		w.Steady("n1", 1)
 		w.Enrolled(4)
@@ -157,8 +157,8 @@ func TestEnrolledAtOnce(t *testing.T) {
 		w.Until(time.Minute, "all vote", func() bool { return len(w.Hosts[0].Voters()) == 3 })
 		time.Sleep(time.Second)
 		for _, h := range w.Hosts {
-			if !h.HasCA() {
-				t.Errorf("%s votes without the CA's key", h.Name)
+			if isCandidate := h.Config.Candidate != nil; h.HasCA() != isCandidate {
+				t.Errorf("%s has the CA's key: %v", h.Name, h.HasCA())
 			}
 		}
 	})

@@ -217,7 +217,7 @@ func TestMasterWithoutVote(t *testing.T) {
 		}
 		n1.Crash()
 		time.Sleep(time.Minute)
-		if p := awaitProblem(n2, api.CodeNoQuorum); !strings.Contains(p.Do, "copy /etc/relevo/pki/ca.key") {
+		if p := awaitProblem(n2, api.CodeNoQuorum); !strings.Contains(p.Do, "n2 has `voter: true`") {
 			t.Errorf("n2 reports %+v", p)
 		}
 	})
@@ -254,8 +254,8 @@ func TestRecoverAsAdvised(t *testing.T) {
 			w.Host("n2").Crash()
 			w.Host("n1").Boot()
 		}},
-		"a master without the key, and a voter":     {"n1 n2 v3 v4", "n2", "n2", "stays the master", masterInReserve("n1", "v4")},
-		"a master without the key, and a candidate": {"n1 n2 v3 v4", "n2", "n2", "stays the master", masterInReserve("v3", "v4")},
+		"a master without a vote, and a voter":     {"n1 n2 v3 v4", "n2", "n2", "nothing is lost", masterInReserve("n1", "v4")},
+		"a master without a vote, and a candidate": {"n1 n2 v3 v4", "n2", "n2", "nothing is lost", masterInReserve("v3", "v4")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, c.hosts, func(t *testing.T, w *testcluster.World) {

@@ -64,7 +64,7 @@ func TestKubeletStopped(t *testing.T) {
 }
 
 func TestNodeNotReady(t *testing.T) {
-	testcluster.Founded(t, "n1 n2 v3 m4", func(t *testing.T, w *testcluster.World) {
+	testcluster.Founded(t, "n1 n2 v3+ m4+", func(t *testing.T, w *testcluster.World) {
 		m4 := w.Host("m4")
 		m4.Set(func() { m4.Kubelet = host.Kubelet{Unit: "kubelet.service"} })
 		w.Kubernetes.SetNodes(kube.Node{Name: "m4", NotReady: "container runtime is down"})

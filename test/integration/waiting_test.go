@@ -57,7 +57,7 @@ func TestOldImageWaits(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testcluster.Run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+			testcluster.Run(t, "n1 n2 v3+", func(t *testing.T, w *testcluster.World) {
 				n1 := bootOldImageAlone(w)
 				staysWithoutMaster(w)
 				if p := awaitProblem(w.Host("v3"), api.CodeDataOutdated); !strings.Contains(p.Do, "switch n2 on") {

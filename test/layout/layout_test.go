@@ -273,7 +273,7 @@ func handedUpward(t *testing.T, name string, set *token.FileSet, files []*ast.Fi
 
 // keeps reports whether a function may keep its arguments. The others call them before they return, or register a handler.
 func keeps(function string) bool {
-	return !slices.Contains([]string{"CallArbiter", "ForEachLivePeer", "Handle", "HandleGuests", "Serve", "Stream", "Relay", "Offer", "Answer", "EachProgress", "Image", "Rehearse", "Restore",
+	return !slices.Contains([]string{"CallArbiter", "ForEachLivePeer", "Handle", "CallSigner", "Serve", "Stream", "Relay", "Offer", "Answer", "EachProgress", "Image", "Rehearse", "Restore",
 		"Actions", "AskMaster", "Retry", "AwaitPods"}, function)
 }
 

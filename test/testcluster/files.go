@@ -76,7 +76,7 @@ func (w *World) StartOnFiles() {
 	w.Start()
 	w.ProtectedMaster()
 	w.Enrolled(len(w.Hosts))
-	w.Keyed(3)
+	w.Keyed()
 }
 
 // ProtectedMaster waits for a master whose writes all other candidates confirm, and whose loss the voters would survive.

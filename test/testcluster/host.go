@@ -27,6 +27,8 @@ import (
 // Host is a board. Its disk, its control plane, the note of the lease and the lease watch outlive its
 // agents.
 type Host struct {
+	isServer bool // see [Host.Rank]
+
 	Memory   testMemory
 	Journald *Journald // nil = the agent does not run under systemd
 

@@ -76,7 +76,7 @@ func (h *Host) Voters() (names []string) {
 // IsVoter and IsServer report what h knows of another host.
 func (h *Host) IsVoter(node string) bool { return h.Agent.Cluster.IsVoter(node) }
 
-func (h *Host) IsServer(node string) bool { return h.Agent.Cluster.IsServer(node) }
+func (h *Host) InRaft(node string) bool { return h.Agent.Cluster.InRaft(node) }
 
 // Term returns the newest term that h has heard of.
 func (h *Host) Term() uint64 { return h.Agent.Cluster.Term.Load() }

@@ -25,7 +25,7 @@ func (w *World) Impostor(stolen string, name, ip string) *Host {
 	h := w.Hosts[0].Replacement(ip, "impostor-"+name+ip)
 	h.Name = name
 	h.Config = NewConfig(w.T, h, nil)
-	text, err := peer.Invite(filepath.Join(stolen, "pki"), filepath.Join(stolen, "gossip.key"), name)
+	text, err := peer.Invite(filepath.Join(stolen, "pki"), filepath.Join(stolen, "gossip.key"), name, peer.Server)
 	if err == nil {
 		_, err = peer.Accept(text, h.Config.Peer.PKIDir, h.Config.Gossip.KeyFile)
 	}
@@ -104,7 +104,7 @@ func (h *Host) RunRogue(handler http.Handler, tags map[string]string) (*peer.Por
 	tags[cluster.TagPeerPort], tags[cluster.TagTrust] = "7947", "99999"
 	quiet := slog.New(slog.DiscardHandler)
 	port, err := peer.Listen(peer.PortConfig{Identity: id, Listener: l, Handler: handler, Dial: h.World.Net.Dialer(h.IP), Log: quiet,
-		Resolve: func(node string) (string, error) { return h.World.Host(node).IP + ":7947", nil }, Guests: func(peer.Call) error { return nil }})
+		Resolve: func(node string) (string, error) { return h.World.Host(node).IP + ":7947", nil }, Authorize: func(peer.Call) error { return nil }})
 	must(err)
 	pool, err := gossip.New(gossip.Config{Node: h.Name, BindAddr: h.IP, Port: 7946, Keys: keys, Log: quiet, Tags: tags,
 		Join: func(context.Context) []string {

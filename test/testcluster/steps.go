@@ -22,19 +22,13 @@ import (
 	"relevo.dev/relevo/agent/membership"
 )
 
-// Keyed waits until n hosts have the CA's key. A spare copy from the time of a single voter lasts for minutes after more
-// were chosen, and does not count.
-func (w *World) Keyed(n int) {
+// Keyed waits until the servers that run have the CA's key. It fails if a member has it.
+func (w *World) Keyed() {
 	w.T.Helper()
-	w.Until(time.Minute, "the voters keep the CA's key", func() bool {
-		have := 0
-		for _, h := range w.Hosts {
-			spare := h.Agent != nil && h.Config.Voter && len(h.Voters()) > 1 && !h.IsVoter(h.Name)
-			if h.HasCA() && !spare {
-				have++
-			}
-		}
-		return have == n
+	w.Until(time.Minute, "the servers keep the CA's key, and no other host", func() bool {
+		return !slices.ContainsFunc(w.Hosts, func(h *Host) bool {
+			return h.Agent != nil && h.HasCA() != (h.Identity().Rank() == peer.Server)
+		})
 	})
 }
 
@@ -164,7 +158,7 @@ func (h *Host) InitCluster(cluster string) {
 // AcceptInvitation makes h a member of the cluster of by.
 func (h *Host) AcceptInvitation(by *Host) {
 	h.World.T.Helper()
-	text, err := peer.Invite(by.Config.Peer.PKIDir, by.Config.Gossip.KeyFile, h.Name)
+	text, err := peer.Invite(by.Config.Peer.PKIDir, by.Config.Gossip.KeyFile, h.Name, h.Rank())
 	if err == nil {
 		_, err = peer.Accept(text, h.Config.Peer.PKIDir, h.Config.Gossip.KeyFile)
 	}
@@ -298,7 +292,7 @@ func (w *World) OneCA(former string, hosts ...*Host) {
 			if len(cas) != 1 || cas[0] == former || by != cas[0] || slices.Contains(keys, former) || h.Identity().IssuedBy() != by {
 				return false
 			}
-			if h.IsVoter(h.Name) && len(keys) != 1 {
+			if (h.Identity().Rank() == peer.Server) != (len(keys) == 1) {
 				return false
 			}
 		}

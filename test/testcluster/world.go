@@ -59,8 +59,8 @@ type World struct {
 	HiddenAPI  map[string]bool // hosts whose API the others do not reach
 }
 
-// Run runs a test with hosts of these names, in parallel to other tests. n1 founds the cluster. All hosts
-// are still off.
+// Run runs a test with hosts of these names, in parallel to other tests. The first founds the cluster. A + after a
+// name makes a server of a host that is no candidate. All hosts are still off.
 func Run(t *testing.T, names string, f func(t *testing.T, w *World)) {
 	t.Parallel()
 	RunSerial(t, names, f)
@@ -80,7 +80,9 @@ func RunSerial(t *testing.T, names string, f func(t *testing.T, w *World)) {
 			join = append(join, fmt.Sprintf("10.0.0.%d", i+1))
 		}
 		for i, name := range strings.Fields(names) {
+			name, isServer := strings.CutSuffix(name, "+")
 			h := &Host{World: w, Name: name, IP: join[i], Dir: filepath.Join(dir, name)}
+			h.isServer = isServer
 			h.Config = NewConfig(t, h, join)
 			w.Trust(h)
 			w.Hosts = append(w.Hosts, h)
@@ -124,6 +126,14 @@ func NewConfig(t *testing.T, h *Host, join []string) *config.Config {
 	return c
 }
 
+// Rank returns the one with which a host is invited: candidates are servers, and so are the hosts that [Run] got with a +.
+func (h *Host) Rank() peer.Rank {
+	if h.Name[0] == 'n' || h.isServer {
+		return peer.Server
+	}
+	return peer.Member
+}
+
 // Trust makes the certificates of a host: the first host founds the cluster and invites the others.
 func (w *World) Trust(h *Host) {
 	must := func(err error) {
@@ -139,7 +149,7 @@ func (w *World) Trust(h *Host) {
 		return
 	}
 	first := w.Hosts[0].Config
-	text, err := peer.Invite(first.Peer.PKIDir, first.Gossip.KeyFile, h.Name)
+	text, err := peer.Invite(first.Peer.PKIDir, first.Gossip.KeyFile, h.Name, h.Rank())
 	must(err)
 	_, err = peer.Accept(text, h.Config.Peer.PKIDir, h.Config.Gossip.KeyFile)
 	must(err)

@@ -88,21 +88,21 @@ const (
 	PathGeneratedKeys = "/v1/backup/generated-keys"
 )
 
-// Register mounts the streams and calls. Guests may call none.
+// Register mounts the streams and calls.
 func (k *Keeper) Register(mux *rpc.Mux) {
 	mux.Stream(api.PathBackupRead, k.passOn(k.sources))
 	mux.Stream(api.PathBackupExamine, k.passOn(k.examiner))
 	mux.Stream(api.PathBackupRestore, k.passOn(restorer))
 	mux.Stream(api.PathBackupNote, k.takeNote)
-	mux.Serve(api.PathBackupRead, k.forMembers(k.give))
-	mux.Serve(api.PathBackupExamine, k.forMembers(k.examine))
-	mux.Serve(api.PathBackupRestore, k.forMembers(k.restore))
+	mux.Serve(api.PathBackupRead, rpc.AmongServers, k.forMembers(k.give))
+	mux.Serve(api.PathBackupExamine, rpc.AmongServers, k.forMembers(k.examine))
+	mux.Serve(api.PathBackupRestore, rpc.AmongServers, k.forMembers(k.restore))
 	mux.Port.Uploads = append(mux.Port.Uploads, api.PathBackupExamine)
-	rpc.Handle(mux, PathKeys, k.giveKeys)
-	rpc.Handle(mux, PathList, func(context.Context, string, cluster.Empty) (api.Backups, error) { return k.own(), nil })
-	rpc.Handle(mux, PathBegin, k.beginFor)
-	rpc.Handle(mux, PathExpectation, k.giveExpectation)
-	rpc.Handle(mux, PathGeneratedKeys, k.giveGeneratedKeys)
+	rpc.Handle(mux, PathKeys, rpc.AmongServers, k.giveKeys)
+	rpc.Handle(mux, PathList, rpc.Members, func(context.Context, string, cluster.Empty) (api.Backups, error) { return k.own(), nil })
+	rpc.Handle(mux, PathBegin, rpc.AmongServers, k.beginFor)
+	rpc.Handle(mux, PathExpectation, rpc.MemberToServer, k.giveExpectation)
+	rpc.Handle(mux, PathGeneratedKeys, rpc.AmongServers, k.giveGeneratedKeys)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathBackups, k.list))
 }
 
@@ -126,8 +126,8 @@ func (k *Keeper) passOn(to func(context.Context, url.Values) ([]string, error)) 
 		q := r.URL.Query()
 		q.Set(api.ParamBy, who.Name+"@"+k.node)
 		err := server.Relay(w, func() (io.ReadCloser, error) {
-			if k.Cluster.Identity.Guest() {
-				return nil, fmt.Errorf("%s is a guest in this cluster, and a backup has all its secrets: type this on a member that is no guest", k.node)
+			if err := k.Cluster.RequireServer(); err != nil {
+				return nil, err
 			}
 			nodes, err := to(r.Context(), q)
 			if err != nil {
@@ -215,7 +215,7 @@ func (k *Keeper) candidates(ctx context.Context) (standbys []string, master stri
 	if err != nil {
 		return nil, "", err
 	}
-	standbys = slices.DeleteFunc(k.Cluster.Standbys(v), k.Cluster.Port.Guest)
+	standbys = k.Cluster.Standbys(v)
 	if slices.Contains(standbys, k.node) {
 		standbys = cluster.PutFirst(k.node, standbys)
 	}

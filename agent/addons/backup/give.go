@@ -168,17 +168,17 @@ func (k *Keeper) configText() []byte {
 	return text
 }
 
-// keys returns the keys of the cluster. A candidate without a vote asks a voter, and keeps nothing.
+// keys returns the keys of the cluster. A candidate lacks them for seconds after its promotion, and beside voters of release 9.
 func (k *Keeper) keys(ctx context.Context, by string) (keys peer.Keys, err error) {
 	if keys, err = peer.ReadKeys(k.Cluster.Config.Peer.PKIDir, k.Cluster.Config.Gossip.KeyFile); err == nil {
 		return keys, nil
 	}
-	for _, node := range k.Cluster.Voters(false) {
-		if err = k.Cluster.AskVoter(ctx, node, PathKeys, keysRequest{by}, &keys); err == nil {
+	for _, node := range k.Cluster.Signers(false) {
+		if err = k.Cluster.Ask(ctx, node, PathKeys, keysRequest{by}, &keys); err == nil {
 			return keys, nil
 		}
 	}
-	return keys, fmt.Errorf("no voter gives the key of the cluster's CA: %w", err)
+	return keys, fmt.Errorf("no server gives the key of the cluster's CA: %w", err)
 }
 
 type keysRequest struct {
@@ -186,7 +186,7 @@ type keysRequest struct {
 }
 
 func (k *Keeper) giveKeys(ctx context.Context, from string, in keysRequest) (keys peer.Keys, err error) {
-	if err = k.Cluster.RequireEnrolled(ctx, from); err == nil && !k.Cluster.IsServer(from) {
+	if err = k.Cluster.RequireEnrolled(ctx, from); err == nil && !k.Cluster.InRaft(from) {
 		err = fmt.Errorf("%s is no candidate", from)
 	}
 	if err == nil {

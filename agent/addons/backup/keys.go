@@ -54,9 +54,6 @@ func digestOf(keys job.Keyring) string {
 
 // shareKeys announces this host's keys, and on a candidate collects those of the others, until ctx ends.
 func (k *Keeper) shareKeys(ctx context.Context) {
-	if k.Cluster.Identity.Guest() {
-		return
-	}
 	var gossiped <-chan struct{}
 	collects := k.Cluster.Config.Candidate != nil && !offKeySharing
 	if collects {
@@ -103,7 +100,7 @@ func (k *Keeper) collectKeys(ctx context.Context, held job.Keyring, merged map[s
 			continue
 		}
 		var answer generatedKeys
-		if err := k.Cluster.AskVoter(ctx, member.Node, PathGeneratedKeys, keysWanted{Except: held.Public()}, &answer); err != nil {
+		if err := k.Cluster.Ask(ctx, member.Node, PathGeneratedKeys, keysWanted{Except: held.Public()}, &answer); err != nil {
 			failures = errors.Join(failures, fmt.Errorf("ask %s: %w", member.Node, err))
 			continue
 		}

@@ -130,12 +130,12 @@ func (k *Keeper) fetchExpectation(ctx context.Context) (current bool) {
 	var newest uint64
 	for _, member := range k.Cluster.KnownMembers() {
 		version := cluster.TagNumber(member.Tags[cluster.TagBackups])
-		if member.Status != gossip.Alive || member.Node == k.node || version <= k.recall().Expected.Version {
+		if member.Status != gossip.Alive || member.Node == k.node || !k.Cluster.IsServer(member.Node) || version <= k.recall().Expected.Version {
 			continue
 		}
 		newest = max(newest, version)
 		var theirs expectation
-		if err := k.Cluster.AskVoter(ctx, member.Node, PathExpectation, cluster.Empty{}, &theirs); err != nil {
+		if err := k.Cluster.Ask(ctx, member.Node, PathExpectation, cluster.Empty{}, &theirs); err != nil {
 			k.Cluster.Log.Debug("cannot ask which backups are expected", "member", member.Node, "err", err)
 			continue
 		}

@@ -11,6 +11,7 @@ import (
 
 	"relevo.dev/relevo/agent/addons/domains/peering"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -24,15 +25,12 @@ const (
 
 // callDomains has one goroutine look after each peering, until ctx ends.
 func (e *Manager) callDomains(ctx context.Context) {
-	if e.cluster.Identity.Guest() {
-		return
-	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	started := map[string]bool{}
 	for wait.For(ctx, time.Second) {
 		for _, r := range e.book().Active() {
-			if !started[r.ID] {
+			if !started[r.ID] && e.cluster.Identity.Rank() == peer.Server {
 				started[r.ID] = true
 				wg.Go(func() { e.keepInTouch(ctx, r.ID) })
 			}
@@ -68,7 +66,7 @@ func (e *Manager) keepInTouch(ctx context.Context, id string) {
 
 // delay returns a second for each member that comes before this one and could call.
 func (e *Manager) delay() (d time.Duration) {
-	for _, m := range e.fullMembers() {
+	for _, m := range e.otherServers() {
 		if m.Node < e.node && m.Tags[cluster.TagDomains] != "" {
 			d += time.Second
 		}

@@ -90,14 +90,14 @@ func (e *Manager) Orders() []api.Action {
 		{Verb: api.VerbDomainRevoke, On: api.OnThisHost, Do: e.order}}
 }
 
-// Register mounts the calls of other domains, of people and of members. Guests only read.
+// Register mounts the calls of other domains, of people and of members. Only servers change or serve a peering.
 func (e *Manager) Register(mux *rpc.Mux) {
 	mux.Port.Domains = e
 	mux.Questions = append(mux.Questions, server.Answer(api.PathDomains, e.Domains))
-	rpc.HandleGuests(mux, PathNews, e.handleNews)
-	rpc.Handle(mux, PathRecord, e.handleRecord)
-	rpc.Handle(mux, PathCertify, e.handleCertify)
-	rpc.Handle(mux, PathSign, e.handleSign)
+	rpc.Handle(mux, PathNews, rpc.Anybody, e.handleNews)
+	rpc.Handle(mux, PathRecord, rpc.AmongServers, e.handleRecord)
+	rpc.Handle(mux, PathCertify, rpc.AmongServers, e.handleCertify)
+	rpc.Handle(mux, PathSign, rpc.AmongServers, e.handleSign)
 }
 
 // Run runs all parts until ctx ends.

@@ -90,7 +90,7 @@ func (e *Manager) fetchNews(ctx context.Context, node string) {
 		req.Lists[r.ID] = e.heard.of(r.ID).digest
 	}
 	var got news
-	if e.cluster.AskVoter(ctx, node, PathNews, req, &got) != nil {
+	if e.cluster.AskServer(ctx, node, PathNews, req, &got) != nil {
 		return
 	}
 	e.learn(node, got.Book...)
@@ -113,12 +113,12 @@ func (e *Manager) fetchNews(ctx context.Context, node string) {
 	}
 }
 
-// fullMembers returns the other members that are alive and no guests.
-func (e *Manager) fullMembers() []gossip.Member {
+// otherServers returns those that are alive.
+func (e *Manager) otherServers() []gossip.Member {
 	roster := e.cluster.Roster().Trust()
 	return slices.DeleteFunc(e.cluster.KnownMembers(), func(m gossip.Member) bool {
-		enrolled, ok := roster.Member(m.Node)
-		return !ok || enrolled.Guest || m.Node == e.node || m.Status != gossip.Alive
+		_, enrolled := roster.Member(m.Node)
+		return !enrolled || !e.cluster.IsServer(m.Node) || m.Node == e.node || m.Status != gossip.Alive
 	})
 }
 
@@ -138,7 +138,7 @@ func (e *Manager) followMembers(ctx context.Context) {
 		}
 		_, digest := e.store.read()
 		var wg sync.WaitGroup
-		for _, m := range e.fullMembers() {
+		for _, m := range e.otherServers() {
 			tag := m.Tags[cluster.TagDomains]
 			if strings.HasPrefix(digest, tag) {
 				continue
@@ -157,7 +157,7 @@ func (e *Manager) followMembers(ctx context.Context) {
 // catchUp asks all members before a decision.
 func (e *Manager) catchUp(ctx context.Context) {
 	var wg sync.WaitGroup
-	for _, m := range e.fullMembers() {
+	for _, m := range e.otherServers() {
 		wg.Go(func() { e.fetchNews(ctx, m.Node) })
 	}
 	wg.Wait()
@@ -168,7 +168,7 @@ func (e *Manager) catchUp(ctx context.Context) {
 func (e *Manager) commit(ctx context.Context, r peering.Record) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	for _, m := range e.fullMembers() {
+	for _, m := range e.otherServers() {
 		wg.Go(func() { _ = e.cluster.Ask(ctx, m.Node, PathRecord, r, &cluster.Empty{}) })
 	}
 	e.note(r)

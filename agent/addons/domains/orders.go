@@ -24,9 +24,6 @@ const shortID = 8
 
 // order carries out an order about domains on this host.
 func (e *Manager) order(ctx context.Context, o api.Order, d api.Done) (_ api.Done, err error) {
-	if e.cluster.Identity.Guest() {
-		return d, fmt.Errorf("%s is a guest in this cluster, and decides nothing: type that on a member that is no guest", e.node)
-	}
 	e.catchUp(ctx)
 	spec := *cmp.Or(o.Domain, &api.DomainSpec{})
 	name := strings.TrimSuffix(strings.ToLower(strings.TrimSpace(o.To)), ".internal")

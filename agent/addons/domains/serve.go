@@ -17,7 +17,7 @@ import (
 // TLS implements [peer.DomainServer].
 func (e *Manager) TLS(ctx context.Context, id string) (*tls.Config, error) {
 	r, known := e.book().Find(id)
-	if !known || e.cluster.Identity.Guest() {
+	if !known || e.cluster.Identity.Rank() < peer.Server {
 		return nil, errors.New("another domain calls for a peering that this host does not serve")
 	}
 	own, err := e.certificate(ctx, id)

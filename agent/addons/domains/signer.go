@@ -12,10 +12,9 @@ import (
 
 	"relevo.dev/relevo/agent/addons/domains/peering"
 	"relevo.dev/relevo/agent/cluster"
-	"relevo.dev/relevo/agent/cluster/peer"
 )
 
-var errNoSigner = errors.New("no voter signs for this domain: `relevo members` shows whether one is alive and upgraded")
+var errNoSigner = errors.New("no server signs for this domain: `relevo members` shows whether one is alive and upgraded")
 
 // settling is how long an agent needs after its start to learn the services of the members.
 const settling = 3 * time.Second
@@ -33,7 +32,7 @@ type credential struct {
 	ca  ed25519.PublicKey
 }
 
-// askSigner calls local, and the voters if that fails.
+// askSigner calls local, and the other servers if that fails.
 func askSigner[In, Out any](ctx context.Context, e *Manager, path string, in In, local func(context.Context, string, In) (Out, error)) (Out, error) {
 	out, err := local(ctx, e.node, in)
 	if err == nil {
@@ -42,8 +41,8 @@ func askSigner[In, Out any](ctx context.Context, e *Manager, path string, in In,
 	e.signer.mu.Lock()
 	last := e.signer.last
 	e.signer.mu.Unlock()
-	for _, node := range cluster.PutFirst(last, e.cluster.Voters(false)) {
-		if err = e.cluster.AskVoter(ctx, node, path, in, &out); err == nil {
+	for _, node := range cluster.PutFirst(last, e.cluster.Signers(false)) {
+		if err = e.cluster.Ask(ctx, node, path, in, &out); err == nil {
 			e.signer.mu.Lock()
 			defer e.signer.mu.Unlock()
 			e.signer.last = node
@@ -64,7 +63,7 @@ type certifyReply struct {
 }
 
 func (e *Manager) handleCertify(_ context.Context, _ string, in certifyRequest) (certifyReply, error) {
-	ca, err := peer.LoadAuthority(e.cluster.Config.Peer.PKIDir)
+	ca, err := e.cluster.Authority()
 	if err != nil {
 		return certifyReply{}, err
 	}
@@ -123,7 +122,7 @@ func (e *Manager) handleSign(_ context.Context, _ string, in signRequest) (signR
 	if !r.Accepted() {
 		return signReply{}, fmt.Errorf("%s does not know this peering", e.node)
 	}
-	ca, err := peer.LoadAuthority(e.cluster.Config.Peer.PKIDir)
+	ca, err := e.cluster.Authority()
 	if err != nil {
 		return signReply{}, err
 	}
@@ -144,7 +143,7 @@ func (e *Manager) handleSign(_ context.Context, _ string, in signRequest) (signR
 // health, and the other domain has nothing to store when one fails.
 func (e *Manager) ownAddrs() (out []string) {
 	for _, m := range e.cluster.Roster().Members {
-		if addr, err := e.cluster.Resolve(m.Node); err == nil && !m.Guest {
+		if addr, err := e.cluster.Resolve(m.Node); err == nil && e.cluster.IsServer(m.Node) {
 			out = append(out, addr)
 		}
 	}

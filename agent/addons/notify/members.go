@@ -9,6 +9,7 @@ import (
 	"relevo.dev/relevo/agent/addons/notify/alert"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -57,7 +58,8 @@ func (m *Manager) advertise() {
 // member is a host with its parsed tag.
 type member struct {
 	alert.Member
-	trusted      bool // it is enrolled and no guest, so it may have the URLs
+	trusted      bool // it may have the URLs, see [Manager.mayHaveURLs]
+	inUse        bool
 	hooks        bool
 	diskFailed   bool
 	book, ledger string
@@ -66,6 +68,7 @@ type member struct {
 // members includes this host.
 func (m *Manager) members() []member {
 	roster := m.cluster.Roster().Trust()
+	view, _ := m.cluster.OwnView() // Without one no member is trusted.
 	var all []member
 	heard := m.cluster.KnownMembers()
 	for _, e := range roster.Members { // a host that has booted alone knows the others only from the roster
@@ -81,16 +84,34 @@ func (m *Manager) members() []member {
 			g.Tags = m.cluster.Tags() // gossip lags behind
 		}
 		enrolled, known := roster.Member(g.Node)
-		all = append(all, parseMember(g, known && !enrolled.Guest))
+		p := parseMember(g, known && m.mayHaveURLsIn(view, g.Node))
+		p.hooks = p.hooks && known && !enrolled.Guest
+		all = append(all, p)
 	}
 	return all
+}
+
+// mayHaveURLs reports whether a host gets the targets with their secrets. The voters do, and those in reserve, since one
+// of them may be the only host left that can tell the owner.
+func (m *Manager) mayHaveURLs(node string) bool {
+	view, _ := m.cluster.OwnView()
+	return m.mayHaveURLsIn(view, node)
+}
+
+func (m *Manager) mayHaveURLsIn(view cluster.View, node string) bool {
+	rank := m.cluster.Port.Rank(node)
+	if node == m.node {
+		rank = m.cluster.Identity.Rank()
+	}
+	return rank == peer.Server || (rank == peer.Member && view.Includes(node))
 }
 
 func parseMember(g gossip.Member, trusted bool) member {
 	parts := strings.SplitN(g.Tags[cluster.TagNotify]+"..", ".", 4)
 	has := func(flag string) bool { return strings.Contains(parts[0], flag) }
 	absence := cluster.GossipedAbsence(g.Tags)
-	return member{trusted: trusted, diskFailed: cluster.DiskFailed(g), hooks: trusted && has(flagHooks), book: parts[1], ledger: parts[2],
+	return member{trusted: trusted, diskFailed: cluster.DiskFailed(g), hooks: has(flagHooks), book: parts[1], ledger: parts[2],
+		inUse:     has(flagInUse),
 		Node:      g.Node,
 		Lost:      g.Status == gossip.Failed,
 		Unheard:   g.Tags[cluster.TagVersion] == "",
@@ -136,6 +157,12 @@ func (m *Manager) coordinate(ctx context.Context) {
 	)
 	for ctx.Err() == nil {
 		members := m.members()
+		if !m.mayHaveURLs(m.node) && len(m.snapshot().book) > 0 { // It was a server.
+			m.update(func(s *state) {
+				s.book = nil
+				s.recipients = nil
+			})
+		}
 		var retry bool
 		fetched, retry = m.fetchNews(ctx, members, fetched)
 		inUse := m.updateUse(members)
@@ -171,11 +198,13 @@ func (m *Manager) coordinate(ctx context.Context) {
 	}
 }
 
-// updateUse notes and returns whether anybody wants notifications. A guest needs to know only to announce its stop.
+// updateUse notes and returns whether anybody wants notifications. A host without the targets needs to know only to
+// announce its hooks and its stop.
 func (m *Manager) updateUse(members []member) bool {
 	inUse := m.hooks.Installed() || slices.ContainsFunc(members, func(p member) bool { return p.hooks && p.Node != m.node })
-	if m.cluster.Identity.Guest() {
-		inUse = slices.ContainsFunc(members, takesPart)
+	if !m.mayHaveURLs(m.node) {
+		hasHooks := m.hooks.Installed() && !m.cluster.Identity.Guest()
+		inUse = hasHooks || slices.ContainsFunc(members, func(p member) bool { return p.Node != m.node && !p.Lost && p.inUse && m.cluster.IsServer(p.Node) })
 	}
 	isSound := func(p member) bool { return p.Node != m.node && takesPart(p) && !p.Stopping && !p.diskFailed }
 	standsBack := m.cluster.StateDiskFailed() && slices.ContainsFunc(members, isSound)
@@ -193,7 +222,7 @@ func (m *Manager) elect(ctx context.Context) string {
 	members := forDecision(m.members())
 	for {
 		sender := alert.Elect(members)
-		if sender == "" || sender == m.node || m.cluster.Quorum.Leader() != "" || !m.cluster.IsServer(m.node) {
+		if sender == "" || sender == m.node || m.cluster.Quorum.Leader() != "" || !m.cluster.InRaft(m.node) {
 			return sender
 		}
 		if _, err := m.sync(ctx, sender); err == nil {

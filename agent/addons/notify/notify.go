@@ -1,6 +1,6 @@
 // Package notify tells the owner of each failover, and when a problem of the status begins and ends.
 //
-// Every member but a guest stores the book of targets and the ledger of what was sent. One of them, the sender, polls
+// Each server, and each member that votes or is about to, stores the book of targets and the ledger of what was sent. One of them, the sender, polls
 // the status and delivers. Nothing goes through raft: that needs a quorum, and a voter halts at a command that
 // it does not know. Package alert makes the decisions, and package target speaks the protocols.
 //
@@ -30,11 +30,12 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Paths of the calls between members. Guests may make none of them.
+// Paths of the calls between members.
 const (
 	PathSync  = "/v1/notify/sync"
 	PathRelay = "/v1/notify/relay"
 	PathHook  = "/v1/notify/hook"
+	PathList  = "/v1/notify/list"
 )
 
 // Manager does this agent's part in notifications.
@@ -108,9 +109,10 @@ func New(c *cluster.Directory, h *hooks.Runner, s *status.Reporter) *Manager {
 // Register mounts the calls of members, and the list for operators.
 func (m *Manager) Register(mux *rpc.Mux) {
 	mux.Questions = append(mux.Questions, server.Answer(api.PathNotifications, m.List))
-	rpc.Handle(mux, PathSync, m.handleSync)
-	rpc.Handle(mux, PathRelay, m.handleRelay)
-	rpc.Handle(mux, PathHook, m.handleHook)
+	rpc.Handle(mux, PathSync, rpc.Members, m.handleSync)
+	rpc.Handle(mux, PathRelay, rpc.Members, m.handleRelay)
+	rpc.Handle(mux, PathHook, rpc.Members, m.handleHook)
+	rpc.Handle(mux, PathList, rpc.MemberToServer, m.handleList)
 }
 
 // Run works until ctx ends.

@@ -14,6 +14,7 @@ import (
 	"relevo.dev/relevo/agent/addons/notify/alert"
 	"relevo.dev/relevo/agent/addons/notify/target"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -26,18 +27,8 @@ func (m *Manager) Orders() []api.Action {
 	}
 }
 
-func (m *Manager) refuseGuest() error {
-	if m.cluster.Identity.Guest() {
-		return fmt.Errorf("%s is a guest and does not have the notification targets: run this on a member that is no guest", m.node)
-	}
-	return nil
-}
-
 // order returns no error with a secret, since viewers read errors in the audit log.
 func (m *Manager) order(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
-	if err := m.refuseGuest(); err != nil {
-		return d, err
-	}
 	d.Term = m.cluster.Term.Load()
 	m.fetchNews(ctx, m.members(), nil)
 	spec := cmp.Or(o.Notify, &api.NotifySpec{})
@@ -178,10 +169,21 @@ func (m *Manager) test(ctx context.Context, recipients []recipient) []api.Notify
 }
 
 // List returns the targets, with what the sender knows about them.
-func (m *Manager) List(ctx context.Context) (api.Notifications, error) {
-	if err := m.refuseGuest(); err != nil {
-		return api.Notifications{}, err
+func (m *Manager) List(ctx context.Context) (list api.Notifications, err error) {
+	if m.mayHaveURLs(m.node) {
+		return m.handleList(ctx, m.node, cluster.Empty{})
 	}
+	err = errors.New("this host does not have the notification targets, and reaches no server")
+	for _, node := range m.cluster.Signers(false) {
+		if err = m.cluster.Ask(ctx, node, PathList, cluster.Empty{}, &list); err == nil {
+			break
+		}
+	}
+	sanitize.All(&list, sanitize.MaxItems)
+	return list, err
+}
+
+func (m *Manager) handleList(ctx context.Context, _ string, _ cluster.Empty) (api.Notifications, error) {
 	list := api.Notifications{Sender: alert.Elect(forDecision(m.members())), Targets: []api.NotifyTarget{}}
 	failures := m.snapshot().failures
 	if list.Sender != "" && list.Sender != m.node {

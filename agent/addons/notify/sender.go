@@ -65,8 +65,10 @@ func (m *Manager) pollStatus(ctx context.Context) {
 		if n != nil {
 			m.cluster.Log.Info("notification", "id", n.ID, "title", n.Title)
 			m.hooks.Post(m.hookEvent(*n))
-			for _, node := range m.peers(func(p member) bool { return p.hooks && !p.Lost }) {
-				wg.Go(func() { m.postToHooks(ctx, node, *n) })
+			for _, p := range m.members() {
+				if p.hooks && !p.Lost && p.Node != m.node {
+					wg.Go(func() { m.postToHooks(ctx, p.Node, *n) })
+				}
 			}
 		}
 		if !wait.For(ctx, interval) {
@@ -261,7 +263,7 @@ type relayRequest struct {
 }
 
 func (m *Manager) handleRelay(ctx context.Context, from string, req relayRequest) (cluster.Empty, error) {
-	if err := m.cluster.RequireEnrolled(ctx, from); err != nil {
+	if err := m.requireSender(ctx, from); err != nil {
 		return cluster.Empty{}, err
 	}
 	r, ok := m.snapshot().recipient(req.Target)

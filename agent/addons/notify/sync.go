@@ -2,10 +2,12 @@ package notify
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"sync"
 
 	"relevo.dev/relevo/agent/addons/notify/alert"
+	"relevo.dev/relevo/agent/cluster/peer"
 )
 
 type syncRequest struct {
@@ -23,16 +25,26 @@ type syncResponse struct {
 	Failures  map[string]string `json:"failures,omitempty"`
 }
 
+// requireSender returns an error unless both this host and the caller may have the targets.
+func (m *Manager) requireSender(ctx context.Context, from string) error {
+	if !m.mayHaveURLs(m.node) {
+		return fmt.Errorf("%s neither votes nor is a server, and has no notification targets", m.node)
+	}
+	if m.cluster.Port.CallerRank(ctx) < peer.Server && !m.cluster.InRaft(from) {
+		return fmt.Errorf("%s neither votes nor is a server, and gets no notification targets", from)
+	}
+	return m.cluster.RequireEnrolled(ctx, from)
+}
+
 // handleSync responds when the caller's records are on disk.
 func (m *Manager) handleSync(ctx context.Context, from string, req syncRequest) (syncResponse, error) {
-	if err := m.refuseGuest(); err != nil {
-		return syncResponse{}, err
-	}
-	if err := m.cluster.RequireEnrolled(ctx, from); err != nil {
+	if err := m.requireSender(ctx, from); err != nil {
 		return syncResponse{}, err
 	}
 	var changed bool
-	m.update(func(s *state) { changed = s.addRecords(req.Book) })
+	if m.cluster.Port.CallerRank(ctx) == peer.Server { // Only a server changes the targets.
+		m.update(func(s *state) { changed = s.addRecords(req.Book) })
+	}
 	if changed {
 		m.cluster.Log.Info("the notification targets have changed", "from", from)
 		if err := m.saveBook(); err != nil {
@@ -54,11 +66,17 @@ func (m *Manager) handleSync(ctx context.Context, from string, req syncRequest) 
 func (m *Manager) sync(ctx context.Context, node string) (syncResponse, error) {
 	own := m.snapshot()
 	var resp syncResponse
+	isServer := m.cluster.IsServer(node)
+	if isServer {
+		ctx = peer.FromServer(ctx)
+	}
 	if err := m.cluster.AskVoter(ctx, node, PathSync, syncRequest{own.book, own.ledger.Version, own.sends}, &resp); err != nil {
 		return syncResponse{}, err
 	}
 	m.update(func(s *state) {
-		s.addRecords(resp.Book)
+		if isServer {
+			s.addRecords(resp.Book)
+		}
 		if resp.Sends {
 			s.senderVersion = resp.Version
 		}
@@ -96,7 +114,7 @@ func (m *Manager) syncAll(ctx context.Context, nodes []string) map[string]syncRe
 // fetchNews calls one member for each digest in gossip that is new to this host. It returns the digests that need no
 // further call, and whether a call failed.
 func (m *Manager) fetchNews(ctx context.Context, members []member, fetched map[string]bool) (done map[string]bool, retry bool) {
-	if m.cluster.Identity.Guest() {
+	if !m.mayHaveURLs(m.node) {
 		return nil, false
 	}
 	s := m.snapshot()
@@ -110,7 +128,10 @@ func (m *Manager) fetchNews(ctx context.Context, members []member, fetched map[s
 			retry = retry || p.book != "" && !done[p.book] // a new member gets the roster later
 			continue
 		}
-		digests := []string{p.book}
+		var digests []string
+		if m.cluster.IsServer(p.Node) {
+			digests = append(digests, p.book)
+		}
 		if p.Sends || s.sends && p.ledger != "" {
 			digests = append(digests, p.Node+"/"+p.ledger)
 		}

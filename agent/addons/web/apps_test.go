@@ -333,10 +333,10 @@ func TestPageOfHTTPS(t *testing.T) {
 	s.has("#app-pad details button", "Stop,Copy now,Automatic failover,Move,Remove,Delete data")
 
 	s.Press("More: Wiki")
-	s.Press("Use HTTPS: Wiki")
+	s.Press("Encrypt its connections: Wiki")
 	s.See("its plain port is closed")
 	s.Inspect("apps-https")
-	s.Press("Use HTTPS")
+	s.Press("Encrypt its connections")
 	s.ordered(`app-update wiki {"plain":false}`)
 
 	s.Press("Install: Gitea")

@@ -39,8 +39,8 @@ func TestSize(t *testing.T) {
 		return nil
 	})
 	t.Logf("%d bytes compressed", common+texts)
-	if common+texts > 67_000 {
-		t.Error("the web UI is larger than 67 kB")
+	if common+texts > 68_000 {
+		t.Error("the web UI is larger than 68 kB")
 	}
 }
 

@@ -1,7 +1,7 @@
 // Package web is `relevo web`: it serves the page in static/, and passes the page's requests on to an agent.
 //
 // It runs as a user without a role. A session is an access, as of `relevo access create`, whose key the browser
-// keeps. So the agents decide what a person may do, and any of them can answer. The agent of this board is asked
+// keeps. So the agents decide what a person may do, and any server can answer. The agent of this board is asked
 // only for the certificate, for the members' addresses, and to turn a login into an access.
 //
 // Nothing runs between requests.

@@ -157,7 +157,7 @@ func TestConnectionLimits(t *testing.T) {
 func FuzzCredentials(f *testing.F) {
 	issue := func(by *founder) credentials {
 		pub, key, _ := ed25519.GenerateKey(nil)
-		cert, _, err := peer.IssueAccess(by.dir, "tablet", pub, time.Now().Add(time.Hour))
+		cert, _, err := peer.IssueAccess(by.dir, "tablet", pub, time.Now().Add(time.Hour), nil)
 		must(f, err)
 		return split(key, cert.Raw)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -13,6 +14,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"math/big"
 	"net"
 	"net/url"
 	"slices"
@@ -71,9 +73,21 @@ func (i *Identity) clientAccess(s tls.ConnectionState) (Access, error) {
 	return i.verifyAccess(s.PeerCertificates[0], i.Clock.Now())
 }
 
+// grantSerial returns the serial number of the certificate of an access that permits what grant describes.
+func grantSerial(grant []byte) *big.Int {
+	sum := sha256.Sum256(grant)
+	return new(big.Int).SetBytes(sum[:15]) // An [AccessSerial] has 64 characters at most.
+}
+
+// IsSerialOf reports whether the certificate with an [AccessSerial] was issued for grant.
+func IsSerialOf(serial string, grant []byte) bool {
+	return strings.HasPrefix(serial, grantSerial(grant).Text(16)+".")
+}
+
 // IssueAccess signs the public key of an access with the CA in dir. It fails if this host does
-// not keep the CA's key. The certificate begins when the CA does, like a node's.
-func IssueAccess(dir, name string, pub ed25519.PublicKey, until time.Time) (cert *x509.Certificate, ca *x509.Certificate, err error) {
+// not keep the CA's key. The certificate begins when the CA does, like a node's. Its serial number
+// binds it to grant, which describes what the access permits.
+func IssueAccess(dir, name string, pub ed25519.PublicKey, until time.Time, grant []byte) (cert *x509.Certificate, ca *x509.Certificate, err error) {
 	if err := ValidAccess(name); err != nil {
 		return nil, nil, err
 	}
@@ -88,7 +102,7 @@ func IssueAccess(dir, name string, pub ed25519.PublicKey, until time.Time) (cert
 		return nil, nil, fmt.Errorf("the access would end on %s, before the cluster was founded: is the clock of this host right?", day(until))
 	}
 	tmpl := &x509.Certificate{
-		SerialNumber: serial(), Subject: pkix.Name{CommonName: name}, NotBefore: a.cert.NotBefore, NotAfter: until,
+		SerialNumber: grantSerial(grant), Subject: pkix.Name{CommonName: name}, NotBefore: a.cert.NotBefore, NotAfter: until,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 		URIs: []*url.URL{{Scheme: accessScheme, Host: ClusterID(a.cert), Path: "/" + name}},
 	}
@@ -276,9 +290,10 @@ func (c *Context) dial(ctx context.Context, addr string) (net.Conn, error) {
 		conn.Close()
 		return nil, fmt.Errorf("it does not speak %s: check that this is the port of a relevo agent", ProtoClient)
 	}
-	if isGuestCert(tc.ConnectionState().PeerCertificates[0]) {
-		conn.Close() // a guest could read the requests and forge the answers
-		return nil, errors.New("it is a guest of the cluster, and guests do not answer for it")
+	// Any other host could read the requests and forge the answers. A member sees all that a viewer does anyway.
+	if rank := RankOf(tc.ConnectionState().PeerCertificates[0]); rank == Guest || (rank == Member && c.Role != "viewer") {
+		conn.Close()
+		return nil, fmt.Errorf("it is a %s of the cluster, and only servers answer this access", rank)
 	}
 	return tc, nil
 }

@@ -25,7 +25,7 @@ func contextOf(t testing.TB, dir, name string, until time.Time) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cert, ca, err := IssueAccess(dir, name, pub, until)
+	cert, ca, err := IssueAccess(dir, name, pub, until, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,10 +123,10 @@ func TestClients(t *testing.T) {
 	if _, err := id.verifyNode(laptop.tls.Certificates[0].Leaf, time.Now()); err == nil {
 		t.Error("an access is taken for a node")
 	}
-	if _, _, err := IssueAccess(dir, "a/b", make([]byte, 32), year); err == nil {
+	if _, _, err := IssueAccess(dir, "a/b", make([]byte, 32), year, nil); err == nil {
 		t.Error("a name with / was taken")
 	}
-	if _, _, err := IssueAccess(dir, "a", make([]byte, 32), time.Unix(0, 0)); err == nil || !strings.Contains(err.Error(), "clock") {
+	if _, _, err := IssueAccess(dir, "a", make([]byte, 32), time.Unix(0, 0), nil); err == nil || !strings.Contains(err.Error(), "clock") {
 		t.Errorf("an access of 1970: %v", err)
 	}
 }
@@ -216,7 +216,7 @@ func TestContextFile(t *testing.T) {
 func TestContextCopied(t *testing.T) {
 	dir, _ := initIn(t, "n1")
 	access := string(contextOf(t, dir, "laptop", time.Now().Add(time.Hour)))
-	invitation, err := Invite(dir, filepath.Join(filepath.Dir(dir), "gossip.key"), "n2")
+	invitation, err := Invite(dir, filepath.Join(filepath.Dir(dir), "gossip.key"), "n2", Server)
 	if err != nil {
 		t.Fatal(err)
 	}

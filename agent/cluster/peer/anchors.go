@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -60,8 +59,8 @@ func CheckCA(ca *x509.Certificate) error {
 	return nil
 }
 
-// trustedCAs returns the CAs that this host trusts now; the first one issues certificates.
-func (i *Identity) trustedCAs() []*x509.Certificate {
+// TrustedCAs returns the CAs that this host trusts now; the first one issues certificates.
+func (i *Identity) TrustedCAs() []*x509.Certificate {
 	if r := i.rules.Load(); r != nil && len(r.CAs) > 0 {
 		return r.CAs
 	}
@@ -69,20 +68,25 @@ func (i *Identity) trustedCAs() []*x509.Certificate {
 }
 
 // issuing returns the CA that issues certificates now.
-func (i *Identity) issuing() *x509.Certificate { return i.trustedCAs()[0] }
+func (i *Identity) issuing() *x509.Certificate { return i.TrustedCAs()[0] }
 
 // IssuingCA returns the fingerprint of the CA that issues certificates now, as far as this host
 // knows.
 func (i *Identity) IssuingCA() string { return Fingerprint(i.issuing()) }
 
-// BelievesAny reports whether this host trusts at least one of cas.
-func (i *Identity) BelievesAny(cas []*x509.Certificate) bool {
-	return slices.ContainsFunc(i.trustedCAs(), func(own *x509.Certificate) bool { return slices.ContainsFunc(cas, own.Equal) })
+// Follows reports whether this host trusts ca, or the cross certificates (DER, the oldest first) lead to it from a CA
+// that this host trusts. So only the holder of a CA's key can bring in another.
+func (i *Identity) Follows(ca *x509.Certificate, crosses [][]byte) bool {
+	trusted := i.TrustedCAs()
+	same := func(other *x509.Certificate) bool {
+		return Fingerprint(other) == Fingerprint(ca) && isRestricted(other) == isRestricted(ca) && ClusterID(ca) == i.id
+	}
+	return slices.ContainsFunc(trusted, same) || slices.ContainsFunc(successors(trusted, i.id, crosses), same)
 }
 
 // Believes returns the fingerprints of the CAs that this host trusts.
 func (i *Identity) Believes() (out []string) {
-	for _, ca := range i.trustedCAs() {
+	for _, ca := range i.TrustedCAs() {
 		out = append(out, Fingerprint(ca))
 	}
 	return out
@@ -97,7 +101,7 @@ func (i *Identity) leaf() *x509.Certificate { return i.own.Load().chain.Leaf }
 // setCertificate presents cert on all connections from now on.
 func (i *Identity) setCertificate(cert *x509.Certificate) {
 	own := &credential{chain: tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: i.key, Leaf: cert}}
-	for _, ca := range i.trustedCAs() {
+	for _, ca := range i.TrustedCAs() {
 		if signedBy(cert, ca) {
 			own.issuer = ca
 			break
@@ -117,7 +121,7 @@ func (i *Identity) setCertificate(cert *x509.Certificate) {
 // trusts, or an unknown one if via, the rest of the peer's chain, begins with a cross
 // certificate for it by the CA that issues, as far as this host knows.
 func (i *Identity) issuerOf(cert *x509.Certificate, via []*x509.Certificate) (*x509.Certificate, error) {
-	cas := i.trustedCAs()
+	cas := i.TrustedCAs()
 	for _, ca := range cas {
 		if signedBy(cert, ca) {
 			return ca, nil
@@ -154,7 +158,7 @@ func (i *Identity) SignedSince(crosses [][]byte, what string, statement []byte, 
 // signingCAs returns the CAs whose signatures on statements count here.
 func (i *Identity) signingCAs() (out []*x509.Certificate) {
 	r := i.rules.Load()
-	for n, ca := range i.trustedCAs() {
+	for n, ca := range i.TrustedCAs() {
 		if n > 0 && r != nil && ca.Equal(r.Former) {
 			continue // the former CA signs nothing now
 		}
@@ -194,15 +198,16 @@ func successors(cas []*x509.Certificate, cluster string, crosses [][]byte) (out 
 // maxCrosses limits how many changes of the CA are followed.
 const maxCrosses = 32
 
-// next makes the CA that follows a, and the cross certificate for it: its key signed by a.
-func (a *Authority) next() (*Authority, *x509.Certificate, error) {
+// next makes the CA that follows a, and the cross certificate for it: its key signed by a. It is
+// restricted if a is, or if restrict is set.
+func (a *Authority) next(restrict bool) (*Authority, *x509.Certificate, error) {
 	pub, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return nil, nil, err
 	}
 	// It begins when the first CA did: so no clock that accepts that one refuses this one.
 	tmpl := &x509.Certificate{
-		SerialNumber: serial(), Subject: pkix.Name{CommonName: a.cert.Subject.CommonName, Organization: []string{"relevo"}},
+		SerialNumber: serial(), Subject: caSubject(a.cert.Subject.CommonName, restrict || isRestricted(a.cert)),
 		NotBefore: a.cert.NotBefore, NotAfter: notAfter, URIs: []*url.URL{{Scheme: clusterScheme, Host: ClusterID(a.cert)}},
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
 	}

@@ -97,7 +97,7 @@ func newChanging(t *testing.T) *changing {
 	if c.old, err = LoadAuthority(h.dir); err != nil {
 		t.Fatal(err)
 	}
-	if c.next, c.cross, err = NextAuthority(h.dir); err != nil {
+	if c.next, c.cross, err = NextAuthority(h.dir, false); err != nil {
 		t.Fatal(err)
 	}
 	return c
@@ -161,7 +161,7 @@ func TestChangeOfCA(t *testing.T) {
 	}
 	// thief uses the old CA's key to make certificates: for an unused name, and for a member's.
 	thief := func(name string) *Identity {
-		b, err := c.old.bundle(name, make([]byte, gossipKeySize))
+		b, err := c.old.For(Server).bundle(name, make([]byte, gossipKeySize))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -215,7 +215,7 @@ func TestChangeOfCA(t *testing.T) {
 	refused("the new one issues", thief("n2"), n1, ErrOtherKey)
 	stolen := thief("n2")
 	stolen.key = n2.key // the thief also copied n2's key from its card
-	cert, err := c.old.Certify("n2", n2.key.Public().(ed25519.PublicKey))
+	cert, err := c.old.For(Server).Certify("n2", n2.key.Public().(ed25519.PublicKey))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,7 +223,7 @@ func TestChangeOfCA(t *testing.T) {
 	refused("a member that has a new one", stolen, n1, ErrFormerCA)
 
 	// The absent member had heard of another new CA, whose key was lost.
-	dud, duds, err := c.old.next()
+	dud, duds, err := c.old.next(false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -251,12 +251,12 @@ func TestChangeOfCA(t *testing.T) {
 		t.Error("the old one's signature counts")
 	}
 	// The thief makes a CA of its own, with a cross certificate by the old CA.
-	mine, cross, err := c.old.next()
+	mine, cross, err := c.old.next(false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	evil := thief("evil")
-	leaf, err := mine.Certify("evil", evil.key.Public().(ed25519.PublicKey))
+	leaf, err := mine.For(Server).Certify("evil", evil.key.Public().(ed25519.PublicKey))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -275,7 +275,7 @@ func TestChangeOfCA(t *testing.T) {
 		t.Errorf("keys of CAs that are left: %v, %v", keys, err)
 	}
 	// A second change works like the first.
-	next2, _, err := NextAuthority(c.home.dir)
+	next2, _, err := NextAuthority(c.home.dir, false)
 	if err != nil || ClusterID(next2) != n1.ClusterID() {
 		t.Errorf("the CA after that: %v", err)
 	}
@@ -340,7 +340,7 @@ func TestRenewedWithAnotherClock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	early, err := ca.issueFor("n2", n2.key.Public(), ca.cert.NotBefore, n2.Ends().Add(-time.Hour))
+	early, err := ca.For(Server).issueFor("n2", n2.key.Public(), ca.cert.NotBefore, n2.Ends().Add(-time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -351,13 +351,13 @@ func TestRenewedWithAnotherClock(t *testing.T) {
 	if err := n2.Renew(c.dirs["n2"].dir, early.Raw); err != nil {
 		t.Error(err)
 	}
-	earlier, err := ca.issueFor("n2", n2.key.Public(), ca.cert.NotBefore, n2.Ends().Add(-time.Hour))
+	earlier, err := ca.For(Server).issueFor("n2", n2.key.Public(), ca.cert.NotBefore, n2.Ends().Add(-time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
 	wants(t, n2.Renew(c.dirs["n2"].dir, earlier.Raw), "before the present one")
 	// Only the CA's key can make a certificate that ends after the present one.
-	later, err := ca.issueFor("n2", n2.key.Public(), ca.cert.NotBefore, n2.Ends().Add(time.Hour))
+	later, err := ca.For(Server).issueFor("n2", n2.key.Public(), ca.cert.NotBefore, n2.Ends().Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -371,7 +371,7 @@ func TestRenewedWithAnotherClock(t *testing.T) {
 func TestChangedCAAndAccess(t *testing.T) {
 	c := newChanging(t)
 	pub, key, _ := ed25519.GenerateKey(rand.Reader)
-	cert, ca, err := IssueAccess(c.home.dir, "laptop", pub, time.Now().Add(time.Hour))
+	cert, ca, err := IssueAccess(c.home.dir, "laptop", pub, time.Now().Add(time.Hour), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -409,7 +409,7 @@ func TestChangedCAAndAccess(t *testing.T) {
 	c.hears("n1", c.rules(3))
 	wants(t, dial(), "the cluster's CA was changed", "relevo access create")
 	// An access is bound to its key: not even the CA can make a second certificate for it.
-	again, _, err := IssueAccess(c.home.dir, "laptop", make([]byte, 32), time.Now().Add(time.Hour))
+	again, _, err := IssueAccess(c.home.dir, "laptop", make([]byte, 32), time.Now().Add(time.Hour), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -440,7 +440,7 @@ func TestKeysOfCAs(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = LoadAuthority(to)
-	wants(t, err, "a voter gets it from the others")
+	wants(t, err, "a server gets it from the others")
 	if err := KeepAuthority(to, keys...); err != nil {
 		t.Fatal(err)
 	}
@@ -478,7 +478,7 @@ func TestCAsThatNobodyAgreedOn(t *testing.T) {
 	}
 	var last string
 	for range 20 {
-		ca, _, err := NextAuthority(dir)
+		ca, _, err := NextAuthority(dir, false)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,7 +21,7 @@ import (
 const maxPageHosts = 16
 
 // browserAuthority returns the form of the CA that browsers can use: they accept no Ed25519. Key and certificate
-// follow from the CA's own. So every voter has the same, nothing more is stored, and both end together.
+// follow from the CA's own. So every server has the same, nothing more is stored, and both end together.
 //
 // People install it on their devices. It can vouch for names and addresses of local networks only.
 func (a *Authority) browserAuthority() (*x509.Certificate, *ecdsa.PrivateKey, error) {

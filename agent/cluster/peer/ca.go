@@ -51,9 +51,18 @@ func validLabel(what, name string) error {
 
 // Authority is a CA with its key: it issues certificates.
 type Authority struct {
-	cert   *x509.Certificate
-	key    ed25519.PrivateKey
-	guests bool // it issues to guests, see [Authority.For]
+	cert *x509.Certificate
+	key  ed25519.PrivateKey
+	rank Rank // of the hosts to which it issues, see [Authority.For]
+}
+
+// caSubject returns the name in the certificate of a cluster's CA.
+func caSubject(cluster string, restricted bool) pkix.Name {
+	name := pkix.Name{CommonName: cluster, Organization: []string{"relevo"}}
+	if restricted {
+		name.OrganizationalUnit = []string{restrictedUnit}
+	}
+	return name
 }
 
 func newAuthority(cluster string, now time.Time) (*Authority, error) {
@@ -65,7 +74,7 @@ func newAuthority(cluster string, now time.Time) (*Authority, error) {
 		return nil, err
 	}
 	tmpl := &x509.Certificate{
-		SerialNumber: serial(), Subject: pkix.Name{CommonName: cluster, Organization: []string{"relevo"}},
+		SerialNumber: serial(), Subject: caSubject(cluster, true),
 		NotBefore: now, NotAfter: notAfter,
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
 	}
@@ -97,9 +106,21 @@ func (a *Authority) Certify(node string, pub ed25519.PublicKey) (*x509.Certifica
 // Certificate returns the CA's own certificate.
 func (a *Authority) Certificate() *x509.Certificate { return a.cert }
 
-// Renewed issues the next certificate for the node and the key of cert. A guest stays a guest.
+// Renewed issues the next certificate for the node and the key of cert. Its rank is no higher than that of cert.
 func (a *Authority) Renewed(cert *x509.Certificate) ([]byte, error) {
-	next, err := a.For(a.guests || isGuestCert(cert)).issue(cert.Subject.CommonName, cert.PublicKey)
+	return a.For(min(a.rank, RankOf(cert))).reissue(cert)
+}
+
+// Promoted issues a server's certificate for the node and the key of cert, which this CA must have signed.
+func (a *Authority) Promoted(cert *x509.Certificate) ([]byte, error) {
+	if !signedBy(cert, a.cert) || RankOf(cert) == Guest {
+		return nil, errors.New("its certificate is a guest's, or is not by the present CA")
+	}
+	return a.For(Server).reissue(cert)
+}
+
+func (a *Authority) reissue(cert *x509.Certificate) ([]byte, error) {
+	next, err := a.issue(cert.Subject.CommonName, cert.PublicKey)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +150,7 @@ func (a *Authority) issueFor(node string, pub crypto.PublicKey, from, to time.Ti
 		NotBefore: from, NotAfter: to,
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
-		URIs:        []*url.URL{{Scheme: a.scheme(), Host: ClusterID(a.cert), Path: "/" + node}},
+		URIs:        []*url.URL{{Scheme: schemes[a.rank], Host: ClusterID(a.cert), Path: "/" + node}},
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, a.cert, pub, a.key)
 	if err != nil {
@@ -174,7 +195,7 @@ func Init(dir, gossipKeyFile, cluster, node string) (*Identity, error) {
 	}
 	gossip := make([]byte, gossipKeySize)
 	rand.Read(gossip)
-	b, err := a.bundle(node, gossip)
+	b, err := a.For(Server).bundle(node, gossip)
 	if err != nil {
 		return nil, fmt.Errorf("begin the cluster: %w", err)
 	}

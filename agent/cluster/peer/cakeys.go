@@ -36,7 +36,7 @@ func LoadAuthorities(dir string) ([]*Authority, error) {
 		}
 	}
 	if len(out) == 0 || out[0].cert != cas[0] {
-		return nil, fmt.Errorf("this host does not keep the CA's key: %s and %s in %s do not belong together; a voter gets it from the others", caCertFile, CAKeyFile, dir)
+		return nil, fmt.Errorf("this host does not keep the CA's key: %s and %s in %s do not belong together; a server gets it from the others", caCertFile, CAKeyFile, dir)
 	}
 	return out, nil
 }
@@ -53,7 +53,7 @@ func readAuthorities(dir string) (cas []*x509.Certificate, keys []ed25519.Privat
 	}
 	keys, err = readKeys(filepath.Join(dir, CAKeyFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil, fmt.Errorf("this host does not keep the CA's key (%s): only voters do", filepath.Join(dir, CAKeyFile))
+		return nil, nil, fmt.Errorf("this host does not keep the CA's key (%s): only servers do, which `relevo members` shows", filepath.Join(dir, CAKeyFile))
 	}
 	return cas, keys, err
 }
@@ -65,8 +65,9 @@ func HasAuthority(dir string) bool { return len(existing(filepath.Join(dir, CAKe
 func DropAuthority(dir string) error { return os.Remove(filepath.Join(dir, CAKeyFile)) }
 
 // NextAuthority makes another CA for the cluster and stores its key beside the present one.
-// cross is the new CA's key signed by the present CA. No host trusts the new CA yet.
-func NextAuthority(dir string) (ca, cross *x509.Certificate, err error) {
+// cross is the new CA's key signed by the present CA. No host trusts the new CA yet. With restrict it tells
+// members from servers, also if the present one does not.
+func NextAuthority(dir string, restrict bool) (ca, cross *x509.Certificate, err error) {
 	a, err := LoadAuthority(dir)
 	if err != nil {
 		return nil, nil, err
@@ -75,7 +76,7 @@ func NextAuthority(dir string) (ca, cross *x509.Certificate, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	b, cross, err := a.next()
+	b, cross, err := a.next(restrict)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -124,7 +125,7 @@ func Authorities(dir string) ([]string, error) {
 }
 
 // ExportAuthorities returns the keys of CAs that are on this host (PKCS #8), for
-// [KeepAuthority] on another voter.
+// [KeepAuthority] on another server.
 func ExportAuthorities(dir string) (out [][]byte, err error) {
 	keys, err := readKeys(filepath.Join(dir, CAKeyFile))
 	for _, k := range keys {
@@ -137,7 +138,7 @@ func ExportAuthorities(dir string) (out [][]byte, err error) {
 	return out, err
 }
 
-// KeepAuthority stores keys of CAs that this host trusts. Only voters keep them.
+// KeepAuthority stores keys of CAs that this host trusts. Only servers keep them.
 func KeepAuthority(dir string, pkcs8 ...[]byte) error {
 	cas, err := readCerts(filepath.Join(dir, caCertFile))
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"net/url"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/util/hangup"
@@ -104,7 +105,7 @@ func (p *Port) dialAt(ctx context.Context, addr, node, proto string) (net.Conn, 
 		err = fmt.Errorf("it does not speak %s: does it run another version of relevo?", proto)
 	}
 	if err == nil && proto != ProtoWhy {
-		err = p.authorizeCallee(tc.ConnectionState().PeerCertificates[0], Call{Node: node, Proto: proto})
+		err = p.authorizeConn(node, proto, tc.ConnectionState().PeerCertificates[0])
 	}
 	if err == nil && !p.setRemote(c, node, tc.ConnectionState().PeerCertificates[0]) {
 		err = net.ErrClosed
@@ -116,10 +117,13 @@ func (p *Port) dialAt(ctx context.Context, addr, node, proto string) (net.Conn, 
 		return nil, fmt.Errorf("connect to %s at %s: %w", node, addr, explain(err))
 	}
 	life, end := context.WithCancel(context.Background())
-	return &peerConn{Conn: tc, plain: c, life: life, node: node, closed: sync.OnceFunc(func() {
+	conn := &peerConn{Conn: tc, plain: c, life: life, node: node}
+	conn.cert = tc.ConnectionState().PeerCertificates[0]
+	conn.closed = sync.OnceFunc(func() {
 		p.untrack(c)
 		end()
-	})}, nil
+	})
+	return conn, nil
 }
 
 // connect opens a plain connection, and waits until its handshake may begin. The caller calls done after that.
@@ -162,7 +166,7 @@ func explain(err error) error {
 	var unknown x509.UnknownAuthorityError
 	switch {
 	case errors.Is(err, ErrUnknownCA):
-		return fmt.Errorf("%w (the CA was changed while that host, or this one, was away: `relevo token create --replace` on a member and `relevo join` let it in again)", err)
+		return fmt.Errorf("%w (the CA was changed while that host, or this one, was away: `relevo token create --replace` on a server and `relevo join` let it in again)", err)
 	case errors.As(err, &unknown):
 		return fmt.Errorf("%w (it belongs to another cluster)", err)
 	case isRefusal(err):
@@ -238,11 +242,22 @@ func (p *Port) Do(node string, req *http.Request) (*http.Response, error) {
 	needsConn, hasConn := context.WithCancel(req.Context())
 	defer hasConn()
 	var used usedConn
-	r := req.WithContext(used.watch(withCaller(req.Context(), needsConn), hasConn)) // a copy: the caller's request stays as it is
+	var refused atomic.Bool
+	gotConn := func() { // It runs before the request is written, which may hold a secret.
+		if conn := used.conn.Load(); p.needsServer(req) && p.cfg.Identity.rank(node, conn.cert) < Server {
+			refused.Store(true)
+			conn.plain.Close()
+		}
+		hasConn()
+	}
+	r := req.WithContext(used.watch(withCaller(req.Context(), needsConn), gotConn)) // a copy: the caller's request stays as it is
 	r.URL = &url.URL{Scheme: "http", Host: node, Path: req.URL.Path, RawPath: req.URL.RawPath, RawQuery: req.URL.RawQuery}
 	r.Host = node // the scheme is http because the dialler does the TLS
 	sent := time.Now()
 	res, err := t.RoundTrip(r)
+	if err != nil && refused.Load() {
+		return nil, ErrNoServer
+	}
 	if err != nil {
 		if used.conn.Load() != nil {
 			p.dropIfSilent(node, err)

@@ -64,6 +64,20 @@ func (p *Port) DropNode(node string) {
 	}
 }
 
+// DropAll closes all connections with members, so that this host shows them its new certificate.
+func (p *Port) DropAll() {
+	p.mu.Lock()
+	nodes := map[string]bool{}
+	for _, peer := range p.open {
+		nodes[peer.node] = true
+	}
+	p.mu.Unlock()
+	delete(nodes, "")
+	for node := range nodes {
+		p.DropNode(node)
+	}
+}
+
 // Shun closes all connections with node, and refuses new ones in both directions for a while.
 func (p *Port) Shun(node string, during time.Duration) {
 	p.mu.Lock()

@@ -325,7 +325,7 @@ func FuzzVerdict(f *testing.F) {
 	}
 	cas, crosses := []*Authority{first}, [][]byte{first.cert.Raw}
 	for range 3 {
-		ca, cross, err := cas[len(cas)-1].next()
+		ca, cross, err := cas[len(cas)-1].next(false)
 		if err != nil {
 			f.Fatal(err)
 		}

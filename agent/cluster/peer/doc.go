@@ -4,7 +4,7 @@
 // It knows the cluster's CA, this host's certificate, and the [Rules] that the members agreed
 // on: which keys are members', which names were removed, which CAs are trusted. It touches the
 // trust directory, the file of gossip keys, and the network. It decides nothing about the
-// cluster: who may join, why a node was removed, and what a guest may ask come from the functions
+// cluster: who may join, why a node was removed, and what each [Rank] may ask come from the functions
 // in [PortConfig].
 //
 // Data comes in as requests to PortConfig.Handler, as raft connections through [Port.RaftLayer],
@@ -33,7 +33,7 @@
 // # Files
 //
 //	pki/ca.crt      the CAs that this host trusts, the one that issues first
-//	pki/ca.key      their keys; only on voters
+//	pki/ca.key      their keys; only on servers
 //	pki/node.crt    this host's certificate
 //	pki/node.key    its key
 //	pki/join.key    the key while this host has no certificate yet

@@ -15,7 +15,7 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// CAKeyFile is the file in the trust directory that only voters have.
+// CAKeyFile is the file in the trust directory that only servers have.
 const CAKeyFile = "ca.key"
 
 // The other files in the trust directory.

@@ -18,7 +18,7 @@ func guest(t *testing.T, h host, node string) *Identity {
 		t.Fatal(err)
 	}
 	_, key, _ := ed25519.GenerateKey(rand.Reader)
-	cert, err := ca.For(true).Certify(node, key.Public().(ed25519.PublicKey))
+	cert, err := ca.For(Guest).Certify(node, key.Public().(ed25519.PublicKey))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func TestGuestCertificate(t *testing.T) {
 		t.Error("g1 is a guest, and n1 is none")
 	}
 	next, err := x509.ParseCertificate(g1.Recertify(ca))
-	if err != nil || !n1.guest("g1", next) {
+	if err != nil || RankOf(next) != Guest {
 		t.Errorf("a guest's next certificate: %v", err)
 	}
 	to := newHost(t)
@@ -50,7 +50,7 @@ func TestGuestCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n1.guest("n2", n2.leaf()) {
+	if n1.rank("n2", n2.leaf()) != Server {
 		t.Error("n2 is no guest")
 	}
 	// A board that voted before gives up the CA's key.
@@ -63,14 +63,14 @@ func TestGuestCertificate(t *testing.T) {
 	}
 	reply := JoinReply{Cert: g1.leaf().Raw, Gossip: make([]byte, gossipKeySize)}
 	in, err := reply.joined("g1", ca.cert, g1.key)
-	if err != nil || !in.Guest() || !HasAuthority(to.dir) {
+	if err != nil || in.Rank() != Guest || !HasAuthority(to.dir) {
 		t.Fatalf("let in as a guest: %v", err)
 	}
 	if id, err := in.Install(to.dir, to.gossip); err != nil || !id.Guest() || HasAuthority(to.dir) {
 		t.Errorf("a guest keeps the CA's key: %v, %v", HasAuthority(to.dir), err)
 	}
-	n1.SetRules(Rules{Keys: map[string][]byte{"n2": n2.KeySum()}, Guests: map[string]bool{"n2": true}})
-	if !n1.guest("n2", n2.leaf()) {
+	n1.SetRules(Rules{Keys: map[string][]byte{"n2": n2.KeySum()}, Ranks: map[string]Rank{"n2": Guest}})
+	if n1.rank("n2", n2.leaf()) != Guest {
 		t.Error("n2 was made a guest, and shows a certificate of before")
 	}
 }
@@ -88,15 +88,15 @@ func TestGuestCalls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	strict, stop := lab.port(t, n2, "n2", serve) // without PortConfig.Guests
+	strict, stop := lab.port(t, n2, "n2", serve) // without PortConfig.Authorize
 	defer stop()
 	if err := g.PostJSON(t.Context(), "n2", "/see", 1, nil); err == nil || !strict.Guest("g1") || strict.Guest("n1") {
 		t.Errorf("a call of a guest: %v; it is known as one: %v", err, strict.Guest("g1"))
 	}
 
 	server, stop := lab.port(t, n1, "n1", serve, func(c *PortConfig) {
-		c.Guests = func(c Call) error {
-			if c.Proto == ProtoHTTP && (c.Request == nil || c.Request.URL.Path == "/see") {
+		c.Authorize = func(c Call) error {
+			if c.Request.URL.Path == "/see" {
 				return nil
 			}
 			return errors.New("not for " + c.Node)
@@ -114,14 +114,14 @@ func TestGuestCalls(t *testing.T) {
 	if !server.Guest("g1") {
 		t.Error("g1 showed the certificate of a guest")
 	}
-	n1.SetRules(Rules{Keys: map[string][]byte{"g1": make([]byte, 32)}}) // as another board, and no guest
+	n1.SetRules(Rules{Ranks: map[string]Rank{"g1": Member}}) // as another board, and no guest
 	if server.Guest("g1") {
 		t.Error("who joined anew is taken for the guest that it was")
 	}
 	n1.SetRules(Rules{})
 
 	_, err = server.RaftLayer().Dial("g1", time.Second)
-	wants(t, err, "not for g1")
+	wants(t, err, "g1 is a guest")
 	taken := make(chan struct{})
 	go func() {
 		if c, err := server.RaftLayer().Accept(); err == nil {

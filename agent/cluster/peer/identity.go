@@ -43,8 +43,8 @@ type Rules struct {
 	// RemovedKeys holds the former keys of the removed names as [KeySum], where they are known. A
 	// host with such a key may ask why it is refused, whichever CA signed its certificate.
 	RemovedKeys map[string][]byte
-	// Guests holds the members that see the cluster and decide nothing in it.
-	Guests map[string]bool
+	// Ranks holds the highest rank that each member's certificate counts for.
+	Ranks map[string]Rank
 
 	// CAs holds the trusted CAs, the one that issues first; empty = those of the trust directory.
 	CAs []*x509.Certificate
@@ -186,7 +186,7 @@ func (i *Identity) verifyNodeAt(cert *x509.Certificate, now time.Time, via []*x5
 	}
 	node := cert.Subject.CommonName
 	if ValidNode(node) != nil || !slices.ContainsFunc(cert.URIs, func(u *url.URL) bool {
-		return (u.Scheme == nodeScheme || u.Scheme == guestScheme) && u.Host == i.id && u.Path == "/"+node
+		return slices.Contains(schemes, u.Scheme) && u.Host == i.id && u.Path == "/"+node
 	}) {
 		return "", fmt.Errorf("the certificate of %.80q names no node of the cluster %s", node, i.cluster)
 	}

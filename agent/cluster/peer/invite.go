@@ -52,10 +52,10 @@ func (a *Authority) bundle(node string, gossip []byte) (*bundle, error) {
 	return &bundle{invitationVersion, a.cert.Subject.CommonName, ClusterID(a.cert), node, a.cert.Raw, cert.Raw, der, gossip}, nil
 }
 
-// Invite makes an invitation for node, signed by the CA in dir: armoured text, a secret. The
+// Invite makes an invitation for node, of a rank, signed by the CA in dir: armoured text, a secret. The
 // members decide whether they accept a host with it: a name is bound to the key with which it was
 // enrolled.
-func Invite(dir, gossipKeyFile, node string) ([]byte, error) {
+func Invite(dir, gossipKeyFile, node string, rank Rank) ([]byte, error) {
 	a, err := LoadAuthority(dir)
 	if err != nil {
 		return nil, fmt.Errorf("invite %.80s: %w", node, err)
@@ -64,7 +64,7 @@ func Invite(dir, gossipKeyFile, node string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("invite %.80s: %w", node, err)
 	}
-	b, err := a.bundle(node, gossip)
+	b, err := a.For(rank).bundle(node, gossip)
 	if err != nil {
 		return nil, fmt.Errorf("invite: %w", err)
 	}
@@ -188,6 +188,9 @@ func (b *bundle) install(dir, gossipKeyFile string) error {
 	ca, cert, key, err := b.parts()
 	if err == nil {
 		err = b.installCA(dir, ca)
+	}
+	if err == nil && RankOf(cert) < Server && HasAuthority(dir) { // from an earlier membership
+		err = DropAuthority(dir)
 	}
 	if err == nil {
 		err = writeGossipKey(gossipKeyFile, b.Gossip)

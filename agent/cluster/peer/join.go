@@ -179,10 +179,10 @@ func (j *Joined) Cluster() string { return j.bundle.Cluster }
 // ClusterID returns the ID of the cluster.
 func (j *Joined) ClusterID() string { return j.bundle.ClusterID }
 
-// Guest reports whether the host was let in as a guest.
-func (j *Joined) Guest() bool {
-	cert, err := x509.ParseCertificate(j.bundle.Cert)
-	return err == nil && isGuestCert(cert)
+// Rank returns the rank with which the host was let in.
+func (j *Joined) Rank() Rank {
+	cert, _ := x509.ParseCertificate(j.bundle.Cert) // It was verified.
+	return RankOf(cert)
 }
 
 // Install writes the trust files.
@@ -201,11 +201,6 @@ func (j *Joined) Install(dir, gossipKeyFile string) (*Identity, error) {
 	// This host may keep the key of a CA that was replaced while it was away.
 	if err := PruneAuthority(dir); err != nil {
 		return nil, fmt.Errorf("install the trust files: %w", err)
-	}
-	if j.Guest() { // if it voted before, it also has the present CA's key
-		if err := DropAuthority(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("install the trust files: %w", err)
-		}
 	}
 	return Load(dir)
 }

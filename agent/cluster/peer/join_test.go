@@ -48,7 +48,7 @@ func openGate(t *testing.T, h host, id *Identity, friend func(string) bool) *gat
 			if r.Token != g.tok.ID() || !r.Proves(g.tok.Public()) {
 				return JoinReply{Code: JoinBadProof, Error: "the proof does not fit"}
 			}
-			cert, err := ca.Certify(r.Node, r.Key())
+			cert, err := ca.For(Server).Certify(r.Node, r.Key())
 			if err != nil {
 				return JoinReply{Code: JoinNotNow, Error: err.Error()}
 			}
@@ -278,16 +278,16 @@ func TestRules(t *testing.T) {
 	}
 	pub, _, _ := ed25519.GenerateKey(rand.Reader)
 	now := time.Now()
-	old, err := ca.issueFor("n2", pub, ca.cert.NotBefore, now.Add(-time.Minute))
+	old, err := ca.For(Server).issueFor("n2", pub, ca.cert.NotBefore, now.Add(-time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
-	fresh, err := ca.Certify("n2", pub)
+	fresh, err := ca.For(Server).Certify("n2", pub)
 	if err != nil {
 		t.Fatal(err)
 	}
 	other, _, _ := ed25519.GenerateKey(rand.Reader)
-	otherBoard, err := ca.Certify("n2", other)
+	otherBoard, err := ca.For(Server).Certify("n2", other)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -318,13 +318,13 @@ func TestRules(t *testing.T) {
 	wants(t, me.Renew(h.dir, fresh.Raw), "removed") // n2's
 	me.SetRules(Rules{})
 	wants(t, me.Renew(h.dir, fresh.Raw), "another key")
-	short, err := ca.issueFor("n1", me.key.Public(), ca.cert.NotBefore, now.Add(time.Hour))
+	short, err := ca.For(Server).issueFor("n1", me.key.Public(), ca.cert.NotBefore, now.Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
 	wants(t, me.Renew(h.dir, short.Raw), "before the present one")
 	was := me.Ends()
-	next, err := ca.issueFor("n1", me.key.Public(), ca.cert.NotBefore, was.Add(time.Hour))
+	next, err := ca.For(Server).issueFor("n1", me.key.Public(), ca.cert.NotBefore, was.Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -372,7 +372,7 @@ func FuzzJoinReply(f *testing.F) {
 		f.Fatal(err)
 	}
 	pub, key, _ := ed25519.GenerateKey(rand.Reader)
-	cert, err := ca.Certify("n2", pub)
+	cert, err := ca.For(Server).Certify("n2", pub)
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -38,8 +38,10 @@ type PortConfig struct {
 	Handler http.Handler
 	// Uploads lists the paths whose handlers limit the body themselves.
 	Uploads []string
-	// Guests decides about every call of a guest, before it is carried out; nil = all are refused.
-	Guests func(c Call) error
+	// Authorize decides about every request, before it is carried out; nil = only servers may make any.
+	Authorize func(c Call) error
+	// OfServers reports whether only servers answer a path, so that this host sends it to no other; nil = of none.
+	OfServers func(path string) bool
 	// Dial opens a plain connection; nil = TCP.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Resolve returns the present address of a node's port, as host:port. It must be quick.
@@ -86,7 +88,7 @@ type Port struct {
 	spares     map[route]chan net.Conn    // see dialOrInherit
 	late       map[string]int             // answers that outlive their callers, by node
 	shunned    map[string]time.Time       // end of the refusal, by node
-	guests     map[string]bool            // nodes that showed a guest's certificate
+	lowRanks   map[string]Rank            // of the nodes whose last certificate was no server's
 }
 
 // Listen opens the port. It accepts nothing before [Port.Run]. The caller must call Run or
@@ -108,7 +110,7 @@ func Listen(cfg PortConfig) (*Port, error) {
 		}
 		cfg.Listener = l
 	}
-	p := &Port{cfg: cfg, limits: newAdmission(maxConns, cfg.Friend), open: map[net.Conn]remote{}, transports: map[string]*http.Transport{}, guests: map[string]bool{},
+	p := &Port{cfg: cfg, limits: newAdmission(maxConns, cfg.Friend), open: map[net.Conn]remote{}, transports: map[string]*http.Transport{}, lowRanks: map[string]Rank{},
 		handshakes: map[route]*handshake{}, spares: map[route]chan net.Conn{}, late: map[string]int{}}
 	p.life, p.end = context.WithCancel(context.Background())
 	p.raft = &RaftLayer{port: p, accepted: make(chan net.Conn), done: make(chan struct{})}
@@ -321,8 +323,7 @@ func (p *Port) authenticate(ctx context.Context, tc *tls.Conn, pc *peerConn, at 
 	if p.Shunned(node) {
 		return fmt.Errorf("%s: %w", node, errShunned)
 	}
-	p.noteGuest(node, s.PeerCertificates[0])
-	if err := p.authorize(s.PeerCertificates[0], Call{Node: node, Proto: s.NegotiatedProtocol}); err != nil {
+	if err := p.authorizeConn(node, s.NegotiatedProtocol, s.PeerCertificates[0]); err != nil {
 		return err
 	}
 	pc.node, pc.cert = node, s.PeerCertificates[0]

@@ -21,7 +21,7 @@ func TestRecheck(t *testing.T) {
 	server, stop := lab.port(t, n1, "n1", nil)
 	defer stop()
 	_, key, _ := ed25519.GenerateKey(rand.Reader)
-	cert, err := c.old.Certify("ghost", key.Public().(ed25519.PublicKey))
+	cert, err := c.old.For(Server).Certify("ghost", key.Public().(ed25519.PublicKey))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,6 +18,9 @@ func (i *Identity) Due(now time.Time) bool {
 // Outdated reports whether another CA than the present one issued this host's certificate.
 func (i *Identity) Outdated() bool { return !i.own.Load().issuer.Equal(i.issuing()) }
 
+// Certificate returns this host's certificate (DER).
+func (i *Identity) Certificate() []byte { return i.leaf().Raw }
+
 // Renew replaces this host's certificate by another one on the same key, for all connections opened
 // from now on, and writes it to the trust directory dir.
 func (i *Identity) Renew(dir string, der []byte) error {
@@ -25,7 +28,7 @@ func (i *Identity) Renew(dir string, der []byte) error {
 	if err != nil {
 		return err
 	}
-	if cert.NotAfter.Before(i.Ends()) && !i.Outdated() {
+	if cert.NotAfter.Before(i.Ends()) && !i.Outdated() && RankOf(cert) == i.CertifiedRank() {
 		return fmt.Errorf("the new certificate ends on %s, before the present one: is the clock of the host that made it right?", day(cert.NotAfter))
 	}
 	if err := writeCert(filepath.Join(dir, nodeCertFile), cert); err != nil {
@@ -35,9 +38,9 @@ func (i *Identity) Renew(dir string, der []byte) error {
 	return nil
 }
 
-// Recertify makes this host's next certificate, on a host that has the CA's key.
+// Recertify makes this host's next certificate, on a server.
 func (i *Identity) Recertify(a *Authority) []byte {
-	der, err := a.Renewed(i.leaf())
+	der, err := a.For(Server).Renewed(i.leaf())
 	if err != nil {
 		return nil // Renew fails with it and returns the reason
 	}

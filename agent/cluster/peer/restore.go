@@ -11,7 +11,7 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 )
 
-// Keys holds the files with which a cluster can be begun again: those of a voter, without its own key.
+// Keys holds the files with which a cluster can be begun again: those of a server, without its own key.
 type Keys struct {
 	CACert []byte `json:"ca_crt"`
 	CAKey  []byte `json:"ca_key"`
@@ -51,7 +51,7 @@ func Restore(dir, gossipKeyFile, node string, k Keys, enrol func(key []byte) err
 	if err != nil {
 		return fail(err)
 	}
-	cert, err := a.issue(node, pub)
+	cert, err := a.For(Server).issue(node, pub)
 	if err != nil {
 		return fail(err)
 	}

@@ -17,8 +17,8 @@ func TestRememberedSignature(t *testing.T) {
 		return id
 	}
 	id := newCluster()
-	ca := id.trustedCAs()[0]
-	otherCA := newCluster().trustedCAs()[0]
+	ca := id.TrustedCAs()[0]
+	otherCA := newCluster().TrustedCAs()[0]
 	cert := id.leaf()
 	for _, der := range [][]byte{
 		bytes.ReplaceAll(cert.Raw, []byte("/n1"), []byte("/n2")),

@@ -36,7 +36,7 @@ func found(t testing.TB, node string) (host, *Identity) {
 
 func (h host) invite(t testing.TB, node string) []byte {
 	t.Helper()
-	inv, err := Invite(h.dir, h.gossip, node)
+	inv, err := Invite(h.dir, h.gossip, node, Server)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,9 +101,9 @@ func TestInvitationMakesAMember(t *testing.T) {
 	if there := existing(filepath.Join(to.dir, CAKeyFile)); there != nil {
 		t.Error("the CA's key left the host")
 	}
-	_, err = Invite(to.dir, to.gossip, "n3")
+	_, err = Invite(to.dir, to.gossip, "n3", Server)
 	wants(t, err, "does not keep the CA's key")
-	_, err = Invite(h.dir, h.gossip, "N 3")
+	_, err = Invite(h.dir, h.gossip, "N 3", Server)
 	wants(t, err, "a-z")
 	// Another invitation for the same node brings a new key.
 	if _, err := Accept(h.invite(t, "n2"), to.dir, to.gossip); err != nil {
@@ -235,7 +235,7 @@ func TestClocks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := ca.bundle("n1", make([]byte, 32))
+	b, err := ca.For(Server).bundle("n1", make([]byte, 32))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -261,7 +261,7 @@ func TestClocks(t *testing.T) {
 		"expired before we began":      {at(2020), at(2025), at(1970), "valid from"},
 		"not yet valid":                {at(2030), notAfter, at(2029), "valid from 2030"},
 	} {
-		cert, err := ca.issueFor("n2", pub, c.from, c.to)
+		cert, err := ca.For(Server).issueFor("n2", pub, c.from, c.to)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -283,7 +283,7 @@ func TestClocks(t *testing.T) {
 func TestForeignCertificates(t *testing.T) {
 	ca, _ := newAuthority("home", time.Now())
 	namesake, _ := newAuthority("home", time.Now()) // same name, another key
-	b, err := ca.bundle("n1", make([]byte, 32))
+	b, err := ca.For(Server).bundle("n1", make([]byte, 32))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -293,7 +293,7 @@ func TestForeignCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 	pub, _, _ := ed25519.GenerateKey(rand.Reader)
-	foreign, err := namesake.issue("n2", pub)
+	foreign, err := namesake.For(Server).issue("n2", pub)
 	if err != nil {
 		t.Fatal(err)
 	}

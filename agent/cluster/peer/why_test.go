@@ -110,7 +110,7 @@ func TestSignedSince(t *testing.T) {
 	}
 	cas, crosses := []*Authority{first}, [][]byte{}
 	for range 3 {
-		ca, cross, err := cas[len(cas)-1].next()
+		ca, cross, err := cas[len(cas)-1].next(false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -118,7 +118,7 @@ func TestSignedSince(t *testing.T) {
 	}
 	what := []byte("gone")
 	sig := func(n int) []byte { return cas[n].Sign("removal", what) }
-	leaf, err := cas[0].issue("n2", cas[0].key.Public())
+	leaf, err := cas[0].For(Server).issue("n2", cas[0].key.Public())
 	if err != nil {
 		t.Fatal(err)
 	}

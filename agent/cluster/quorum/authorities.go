@@ -26,6 +26,16 @@ type Authorities struct {
 	// Past holds the Cross of each finished change, the newest last. It proves to a member that was
 	// away which CA signs for the cluster now.
 	Past [][]byte `json:"past,omitempty"`
+	// Covers is the number of [Trust.Exposed] when the change began. Only those have not had the new key.
+	Covers int `json:"covers,omitempty"`
+}
+
+// Crosses returns the cross certificates of all changes, the oldest first.
+func (a Authorities) Crosses() [][]byte {
+	if len(a.Cross) == 0 {
+		return a.Past
+	}
+	return append(slices.Clip(a.Past), a.Cross)
 }
 
 // The values of [Authorities.Stage] and [GossipKeys.Stage]. A CA and a gossip key are replaced in the same steps.
@@ -142,6 +152,7 @@ func (t *Trust) changeCA(c Command) error {
 		return fmt.Errorf("the change of the CA is at stage %d, not %d", current.Stage, c.Epoch)
 	}
 	next := *c.CA
+	next.Covers = 0
 	switch {
 	case current.Stage <= stageNewAccepted && next.Stage == stageNewAccepted:
 		// The change begins, or begins again with another CA because the key of the first new CA was lost.
@@ -153,6 +164,7 @@ func (t *Trust) changeCA(c Command) error {
 		for i := range t.Tokens {
 			t.Tokens[i].Revoked = true
 		}
+		next.Covers = len(t.Exposed)
 		next.At = c.At
 	case current.Stage == stageNewAccepted && next.Stage == stageNewInUse:
 		if !bytes.Equal(current.Certs[0], next.Certs[1]) || !bytes.Equal(current.Certs[1], next.Certs[0]) {
@@ -160,6 +172,7 @@ func (t *Trust) changeCA(c Command) error {
 		}
 		next.At = current.At
 		next.By = current.By
+		next.Covers = current.Covers
 	case current.Stage == stageNewAccepted && next.Stage == stageIdle: // cancel: the new CA has issued nothing yet
 		if !bytes.Equal(current.Certs[0], next.issuer()) {
 			return errors.New("it is not the CA that issues")
@@ -171,7 +184,8 @@ func (t *Trust) changeCA(c Command) error {
 		}
 		next.At = current.At
 		next.By = current.By
-		current.Past = append(slices.Clip(current.Past), current.Cross)
+		t.Exposed = append([]string(nil), t.Exposed[current.Covers:]...)
+		current.Past = current.Crosses()
 		current.Past = current.Past[max(0, len(current.Past)-maxPastChanges):]
 	default:
 		return fmt.Errorf("the change of the CA cannot go from stage %d to %d", current.Stage, next.Stage)

@@ -49,7 +49,7 @@ func TestChangeOfCA(t *testing.T) {
 		return NewToken(Token{ID: id, Key: key(9), Until: x.now.Add(time.Hour), Uses: 1}, "ann")
 	}
 	for i, n := range []string{"n1", "n2", "n3"} {
-		x.do(Enrol(n, key(byte(i+1))), "")
+		x.do(Enrol(n, key(byte(i+1)), ""), "")
 	}
 	x.do(access("laptop", old), "")
 	x.do(token("AAAAAAAA"), "")
@@ -147,17 +147,17 @@ func TestChangeOfCA(t *testing.T) {
 // TestNameAndKey: a name keeps its key until a person replaces it.
 func TestNameAndKey(t *testing.T) {
 	x := &changes{t: t, s: State{Cluster: "home"}, now: time.Date(2026, 11, 25, 12, 0, 0, 0, time.UTC)}
-	x.do(Enrol("n1", key(1)), "")
-	x.do(Enrol("n1", key(1)), "enrolled already")
-	x.do(Enrol("n1", key(2)), "relevo token create --replace n1")
-	x.do(Replace("n1", key(2), "ann"), "")
+	x.do(Enrol("n1", key(1), ""), "")
+	x.do(Enrol("n1", key(1), ""), "enrolled already")
+	x.do(Enrol("n1", key(2), ""), "relevo token create --replace n1")
+	x.do(Replace("n1", key(2), "", "ann"), "")
 	if m, _ := x.s.Trust.Member("n1"); !bytes.Equal(m.Key, key(2)) || len(x.s.Trust.Removed) != 1 {
 		t.Errorf("%+v, %+v", m, x.s.Trust.Removed)
 	}
-	x.do(Enrol("n1", key(1)), "relevo remove n1")
+	x.do(Enrol("n1", key(1), ""), "relevo remove n1")
 	x.do(Expel("n1", "ann", ""), "")
-	x.do(Enrol("n1", key(3)), "was removed")
-	x.do(Replace("n1", key(3), "ann"), "")
+	x.do(Enrol("n1", key(3), ""), "was removed")
+	x.do(Replace("n1", key(3), "", "ann"), "")
 }
 
 // TestRemovedForgotten: after a change of the CA there is room again for removed names. No name is
@@ -165,7 +165,7 @@ func TestNameAndKey(t *testing.T) {
 func TestRemovedForgotten(t *testing.T) {
 	x := &changes{t: t, s: State{Cluster: "home"}, now: time.Date(2026, 11, 25, 12, 0, 0, 0, time.UTC)}
 	old, next, cross := []byte("old"), []byte("new"), []byte("cross")
-	x.do(Enrol("n1", key(1)), "")
+	x.do(Enrol("n1", key(1), ""), "")
 	for i := range maxRemoved {
 		x.do(Expel(fmt.Sprint("gone-", i), "ann", ""), "")
 	}

@@ -40,10 +40,11 @@ const (
 	OpToken       Op = "token"        // Token, By
 	OpTokenRevoke Op = "token-revoke" // ID or none, By
 	OpAdmit       Op = "admit"        // ID, Node, Key
-	OpEnrol       Op = "enrol"        // Node, Key
+	OpEnrol       Op = "enrol"        // Node, Key, Rank
+	OpRank        Op = "rank"         // Nodes, Rank, By
 	OpRemove      Op = "remove"       // Node, By, Why, Force
 	OpGossipKeys  Op = "gossip-keys"  // Epoch, Keys
-	OpReplace     Op = "replace"      // Node, Key, By
+	OpReplace     Op = "replace"      // Node, Key, Rank, By
 	OpCA          Op = "ca"           // Epoch, CA
 	OpRenewed     Op = "ca-renewed"   // Key (of the CA), Nodes
 )
@@ -82,6 +83,7 @@ type Command struct {
 	Key   []byte       `json:"key,omitempty"` // SHA-256 of a public key; with OpRenewed the CASum
 	Keys  *GossipKeys  `json:"keys,omitempty"`
 	CA    *Authorities `json:"ca,omitempty"`
+	Rank  Rank         `json:"rank,omitempty"`
 }
 
 // check validates the shape of c: sizes, names, printable text.
@@ -158,7 +160,7 @@ func decode(raw []byte) (Command, error) {
 	switch head.Op {
 	case OpAccess, OpAccessRevoke:
 	case OpGrant, OpRelease, OpMachine, OpPause, OpResumed, OpInSync, OpAcknowledge, OpNote,
-		OpToken, OpTokenRevoke, OpAdmit, OpEnrol, OpRemove, OpGossipKeys, OpReplace, OpCA, OpRenewed:
+		OpToken, OpTokenRevoke, OpAdmit, OpEnrol, OpRemove, OpGossipKeys, OpReplace, OpCA, OpRenewed, OpRank:
 	default:
 		return Command{}, fmt.Errorf("log entry %q is unknown: %w", head.Op, ErrNewer)
 	}

@@ -10,6 +10,7 @@
 //
 //	state.go, command.go, fsm.go     the replicated state, and the commands that change it
 //	trust.go, trustcommand.go,
+//	rank.go,
 //	authorities.go, access.go        the part of it that is about members, CAs and accesses
 //	store.go, ballot.go, journal.go  the files of a voter on its SD card
 //	watermark.go                     what happens to a voter whose files are too old

@@ -20,7 +20,7 @@ func TestGuests(t *testing.T) {
 			}
 		}
 	}
-	x.do(Enrol("n1", key(1)), "")
+	x.do(Enrol("n1", key(1), ""), "")
 	x.do(token("AAAAAAAA", true, ""), "")
 	x.do(token("BBBBBBBB", false, ""), "")
 	x.do(token("CCCCCCCC", true, "n1"), "a guest takes nobody's place")
@@ -29,11 +29,11 @@ func TestGuests(t *testing.T) {
 	guests("g1")
 	x.do(Admit("AAAAAAAA", "g1", key(2)), "") // the answer was lost
 	x.do(Admit("BBBBBBBB", "g1", key(2)), "a member called g1 already")
-	x.do(Enrol("g1", key(2)), "enrolled already")
+	x.do(Enrol("g1", key(2), ""), "enrolled already")
 	x.do(RevokeToken("", "ann"), "")
 	guests("g1")
 	x.do(Expel("g1", "ann", ""), "")
-	x.do(Enrol("g1", key(2)), "was removed")
+	x.do(Enrol("g1", key(2), ""), "was removed")
 	x.do(token("DDDDDDDD", false, ""), "")
 	x.do(Admit("DDDDDDDD", "g1", key(3)), "")
 	guests()

@@ -16,6 +16,7 @@ type Peer struct {
 	DiskFailed    bool          // it counts as away because its disk has failed
 	WantsVoter    bool          // its configuration allows it to vote
 	Candidate     bool          // it can run the control plane
+	Signs         bool          // it is a server, and signs the roster for the members outside raft
 	WantsVoteSoon bool          // it will want a vote soon: it has lost its stored vote (see Suspend), or was not asked yet
 	StableFor     time.Duration // time that it has been alive, or away, without interruption
 }
@@ -69,7 +70,7 @@ const (
 //   - A future voter first becomes a non-voter. A later Plan promotes two at a time, so that the number
 //     never stays at 2 or 4, which tolerate no more losses than 1 or 3. If an interrupted step left an
 //     even number, Plan makes it odd.
-//   - Candidates that do not vote are non-voters: they need the state.
+//   - Candidates and servers that do not vote are non-voters: they need the state.
 func Plan(servers []Server, members []Peer, left []string, holder string) []Step {
 	var steps []Step
 	alive, away := splitByPresence(members)
@@ -139,6 +140,8 @@ func Plan(servers []Server, members []Peer, left []string, holder string) []Step
 	for _, p := range sortedPeers(alive) {
 		if p.Candidate && !isServer[p.Node] {
 			steps = append(steps, Step{AddNonvoter, p.Node, "candidate"})
+		} else if p.Signs && !isServer[p.Node] {
+			steps = append(steps, Step{AddNonvoter, p.Node, "it has the CA's key"})
 		}
 	}
 	if (len(staying)+len(toPromote))%2 == 0 && len(toPromote) > 0 {

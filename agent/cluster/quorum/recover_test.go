@@ -17,7 +17,7 @@ var lostN2 = Recovery{Lost: []string{"n2"}, Machine: 7, By: "ann@n1", Why: "n2 b
 func (c *cluster) enrol(on *node, names ...string) {
 	c.t.Helper()
 	for i, n := range names {
-		c.apply(on, Enrol(n, key(byte(i+1))))
+		c.apply(on, Enrol(n, key(byte(i+1)), ""))
 	}
 }
 

@@ -66,7 +66,11 @@ func (s State) afterRestoration(node string, r Restoration) (State, error) {
 	s.Trust.Tokens = nil
 	s.Pause = Pause{Epoch: s.Pause.Epoch + 1}
 	s.Trust.Version = r.raisedCounter(s.Trust.Version, recoveryTrustJump, recoveryTrustJump)
-	commands := []Command{{Op: OpEnrol, Node: node, Key: r.Key}}
+	var rank Rank
+	if slices.ContainsFunc(s.Trust.Members, func(m Enrolled) bool { return m.Rank != "" }) {
+		rank = RankServer
+	}
+	commands := []Command{Enrol(node, r.Key, rank)}
 	for _, n := range r.Lost {
 		commands = append(commands, Expel(n, r.By, r.Why))
 	}

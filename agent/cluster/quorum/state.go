@@ -213,7 +213,7 @@ func (s State) apply(c Command) (State, error) {
 			return refuse("%v", err)
 		}
 		s.Access = accesses
-	case OpToken, OpTokenRevoke, OpAdmit, OpEnrol, OpRemove, OpGossipKeys, OpReplace, OpCA, OpRenewed:
+	case OpToken, OpTokenRevoke, OpAdmit, OpEnrol, OpRemove, OpGossipKeys, OpReplace, OpCA, OpRenewed, OpRank:
 		trust, err := s.changeTrust(c)
 		if err != nil {
 			return refuse("%w", err)

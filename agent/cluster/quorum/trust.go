@@ -27,6 +27,8 @@ type Trust struct {
 	Removed []Removed   `json:"removed,omitempty"` // oldest first
 	Gossip  GossipKeys  `json:"gossip,omitzero"`
 	CA      Authorities `json:"ca,omitzero"`
+	// Exposed names the former servers that may still have the key of the present CA, oldest first.
+	Exposed []string `json:"exposed,omitempty"`
 }
 
 // Token lets hosts join. Whoever has its secret can sign for Key; the secret itself is not stored
@@ -44,6 +46,11 @@ type Token struct {
 	By         string    `json:"by,omitempty"`
 	At         time.Time `json:"at"`
 	CreatedVia []string  `json:"made,omitempty"` // members through which it was created, see State.createdVia
+
+	// Only a restricted cluster has these, since release 9 halts at a field that it does not know.
+	Rank      Rank   `json:"rank,omitempty"`      // of the hosts that join with it, unless they are guests
+	Setup     bool   `json:"setup,omitempty"`     // it ends with the first deployment
+	Signature []byte `json:"signature,omitempty"` // of [Token.Statement], by the CA
 }
 
 // Enrolled is a member with its key. Certificates on that key are renewed, and accepted even if
@@ -55,6 +62,7 @@ type Enrolled struct {
 	At    time.Time `json:"at"`              // the cluster's time of day
 	// Guest: the member sees the cluster and decides nothing in it, as long as it is a member.
 	Guest bool `json:"guest,omitempty"`
+	Rank  Rank `json:"rank,omitempty"` // unless it is a guest
 }
 
 // Removed is a name that was removed. If the name is enrolled again, only certificates on its new
@@ -132,24 +140,24 @@ func (t Trust) Admits(id, node string, key []byte, at time.Time) error {
 	}
 	token, ok := t.Token(id)
 	if !ok {
-		return refuse(TokenUnknown, "this cluster knows no token %s: it was used up or withdrawn long ago, or is of another cluster; `relevo token create` on a member makes a new one", id)
+		return refuse(TokenUnknown, "this cluster knows no token %s: it was used up or withdrawn long ago, or is of another cluster; `relevo token create` on a server makes a new one", id)
 	}
 	existing, isMember := t.Member(node)
 	isRetry := isMember && existing.Token == id && bytes.Equal(existing.Key, key)
 	switch {
 	case token.Revoked:
-		return refuse(TokenRevoked, "the token %s was withdrawn: `relevo token create` on a member makes a new one", id)
+		return refuse(TokenRevoked, "the token %s was withdrawn: `relevo token create` on a server makes a new one", id)
 	case token.Node != "" && token.Node != node:
 		return refuse(TokenName, "the token %s is for a host called %s, and this one is %s: use --node, or another token", id, token.Node, node)
 	case isRetry:
 		return nil
 	case at.After(token.Until):
-		return refuse(TokenExpired, "the token %s was good until %s, and the clock of the cluster says %s: `relevo token create` on a member makes a new one",
+		return refuse(TokenExpired, "the token %s was good until %s, and the clock of the cluster says %s: `relevo token create` on a server makes a new one",
 			id, token.Until.UTC().Format(time.RFC3339), at.UTC().Format(time.RFC3339))
 	case token.Used >= token.Uses:
-		return refuse(TokenUsedUp, "the token %s was used %d times, as often as it may: `relevo token create` on a member makes a new one", id, token.Used)
+		return refuse(TokenUsedUp, "the token %s was used %d times, as often as it may: `relevo token create` on a server makes a new one", id, token.Used)
 	case isMember && !token.Replace:
-		return refuse(NameTaken, "there is a member called %s already: give this host another name with --node; or, if it takes the place of that host, make a token for that on a member: relevo token create --replace %[1]s", node)
+		return refuse(NameTaken, "there is a member called %s already: give this host another name with --node; or, if it takes the place of that host, make a token for that on a server: relevo token create --replace %[1]s", node)
 	}
 	return nil
 }
@@ -211,6 +219,7 @@ func (s State) changeTrust(c Command) (Trust, error) {
 			if t.Removed, err = t.withRemoved(removal, "replaced by another board"); err != nil {
 				return t, err
 			}
+			t.noteLoss(c.Node)
 		}
 		isRetry := false
 		if m, ok := t.Member(c.Node); ok {
@@ -230,7 +239,7 @@ func (s State) changeTrust(c Command) (Trust, error) {
 			return t, fmt.Errorf("%s is enrolled already", c.Node)
 		}
 		if isMember {
-			return t, fmt.Errorf("there is a member called %s already, with another key: `relevo token create --replace %[1]s` on a member lets another host take its place, `relevo remove %[1]s` takes it out", c.Node)
+			return t, fmt.Errorf("there is a member called %s already, with another key: `relevo token create --replace %[1]s` on a server lets another host take its place, `relevo remove %[1]s` takes it out", c.Node)
 		}
 		if i := slices.IndexFunc(t.Removed, func(r Removed) bool { return r.Node == c.Node }); i >= 0 {
 			return t, fmt.Errorf("%s was removed from the cluster by %s: it can join again with a token", c.Node, orNobody(t.Removed[i].By))
@@ -243,7 +252,12 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		if t.Removed, err = t.withRemoved(c, "replaced by another board"); err != nil {
 			return t, err
 		}
+		t.noteLoss(c.Node)
 		err = t.enrol(c)
+		return t, err
+
+	case OpRank:
+		err := t.changeRank(c)
 		return t, err
 
 	case OpCA:
@@ -266,6 +280,7 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		if t.Removed, err = t.withRemoved(c, c.Why); err != nil {
 			return t, err
 		}
+		t.noteLoss(c.Node)
 		t.Members = slices.DeleteFunc(slices.Clone(t.Members), func(m Enrolled) bool { return m.Node == c.Node })
 		t.CA.Renewed = slices.DeleteFunc(slices.Clone(t.CA.Renewed), func(n string) bool { return n == c.Node })
 		t.Gossip.Known = true
@@ -321,8 +336,10 @@ func (t Trust) withRemoved(c Command, why string) ([]Removed, error) {
 // states share.
 func (t *Trust) enrol(c Command) error {
 	member := Enrolled{Node: c.Node, Key: c.Key, Token: c.ID, At: c.At}
+	member.Rank = c.Rank
 	if token, ok := t.Token(c.ID); ok && c.Op == OpAdmit {
 		member.Guest = token.Guest
+		member.Rank = token.Rank
 	}
 	i, ok := slices.BinarySearchFunc(t.Members, c.Node, func(m Enrolled, n string) int { return cmp.Compare(m.Node, n) })
 	members := slices.Clone(t.Members)
@@ -360,7 +377,7 @@ func (t Trust) Check() error {
 			return fmt.Errorf("member %q after %q", m.Node, previous)
 		}
 		previous = m.Node
-		if err := (Command{Op: OpEnrol, Node: m.Node, Key: m.Key, ID: m.Token}).check(); err != nil {
+		if err := errors.Join(Command{Op: OpEnrol, Node: m.Node, Key: m.Key, ID: m.Token}.check(), m.Rank.check()); err != nil {
 			return fmt.Errorf("member: %w", err)
 		}
 	}
@@ -375,18 +392,20 @@ func (t Trust) Check() error {
 			return fmt.Errorf("removed: %s: its key's sum has %d bytes, %d are needed", r.Node, len(r.Key), keySize)
 		}
 	}
-	return errors.Join(t.Gossip.check(), t.CA.check())
+	return errors.Join(t.Gossip.check(), t.CA.check(), t.checkExposed())
 }
 
 // check validates the fields that the creator of a token chooses.
 func (k Token) check() error {
-	errs := []error{checkName("id", k.ID), checkCreatedVia(k.CreatedVia)}
+	errs := []error{checkName("id", k.ID), checkCreatedVia(k.CreatedVia), k.Rank.check()}
 	if k.Node != "" {
 		errs = append(errs, checkName("node", k.Node))
 	}
 	switch {
 	case len(k.Key) != keySize:
 		errs = append(errs, fmt.Errorf("its key has %d bytes, %d are needed", len(k.Key), keySize))
+	case len(k.Signature) > 2*keySize:
+		errs = append(errs, fmt.Errorf("its signature has %d bytes", len(k.Signature)))
 	case k.Uses < 1 || k.Uses > maxUses:
 		errs = append(errs, fmt.Errorf("%d uses, 1 to %d are allowed", k.Uses, maxUses))
 	case k.Replace && k.Node == "":

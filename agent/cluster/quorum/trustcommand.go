@@ -22,8 +22,10 @@ func (c Command) checkTrust() error {
 		return checkName("id", c.ID)
 	case OpCA, OpRenewed:
 		return c.checkCA()
+	case OpRank:
+		return c.checkRank()
 	case OpAdmit, OpEnrol, OpReplace:
-		errs := []error{checkName("node", c.Node)}
+		errs := []error{checkName("node", c.Node), c.Rank.check()}
 		if c.Op == OpAdmit || c.ID != "" {
 			errs = append(errs, checkName("id", c.ID))
 		}
@@ -59,11 +61,19 @@ func Admit(token, node string, key []byte) Command {
 
 // Enrol returns the command that records the key of a member that joined with an invitation instead of a token. key is
 // the SHA-256 of its public key.
-func Enrol(node string, key []byte) Command { return Command{Op: OpEnrol, Node: node, Key: key} }
+func Enrol(node string, key []byte, rank Rank) Command {
+	return Command{Op: OpEnrol, Node: node, Key: key, Rank: rank}
+}
 
 // Replace returns the command that gives a name another key. Certificates on the former key are no longer accepted.
-func Replace(node string, key []byte, by string) Command {
-	return Command{Op: OpReplace, Node: node, Key: key, By: sanitize.Line(by, maxText)}
+func Replace(node string, key []byte, rank Rank, by string) Command {
+	return Command{
+		Op:   OpReplace,
+		Node: node,
+		Key:  key,
+		Rank: rank,
+		By:   sanitize.Line(by, maxText),
+	}
 }
 
 // Expel returns the command that removes a member. Its certificates are no longer accepted.

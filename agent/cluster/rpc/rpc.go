@@ -9,7 +9,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"slices"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/api/server"
@@ -25,6 +27,19 @@ type None struct{}
 // Func answers one call. from is the calling member.
 type Func[In, Out any] func(ctx context.Context, from string, in In) (Out, error)
 
+// Rights names the lowest rank that may make a call, and the lowest that may answer it.
+type Rights struct{ Caller, Callee peer.Rank }
+
+// The rights that routes have.
+var (
+	Anybody        = Rights{peer.Guest, peer.Guest}
+	Members        = Rights{peer.Member, peer.Guest}
+	MemberToServer = Rights{peer.Member, peer.Server}
+	Servers        = Rights{peer.Server, peer.Guest}
+	// AmongServers is for what carries keys or data, and for answers that decide what a server runs.
+	AmongServers = Rights{peer.Server, peer.Server}
+)
+
 // Mux holds all that the components answer: calls of members, other connections to the peer port, and questions of
 // people.
 type Mux struct {
@@ -33,14 +48,20 @@ type Mux struct {
 	Questions []server.Question
 	Streams   map[string]http.HandlerFunc
 
-	paths  []string
-	guests map[string]bool
+	rights map[string]Rights // by path
 }
 
-// Serve mounts a handler for something other than JSON. Guests may not call it.
-func (m *Mux) Serve(path string, h http.Handler) {
-	m.paths = append(m.paths, path)
-	m.Handle(path, h)
+// Serve mounts a handler for something other than JSON.
+func (m *Mux) Serve(path string, rights Rights, h http.Handler) {
+	m.declare(path, rights)
+	m.ServeMux.Handle(path, h)
+}
+
+func (m *Mux) declare(path string, rights Rights) {
+	if m.rights == nil {
+		m.rights = map[string]Rights{}
+	}
+	m.rights[path] = rights
 }
 
 // Stream mounts the handler for a stream of root on this host.
@@ -52,23 +73,20 @@ func (m *Mux) Stream(path string, h http.HandlerFunc) {
 }
 
 // Paths returns every path that is mounted.
-func (m *Mux) Paths() []string { return m.paths }
+func (m *Mux) Paths() []string { return slices.Sorted(maps.Keys(m.rights)) }
 
-// ForGuests reports whether a guest may call path.
-func (m *Mux) ForGuests(path string) bool { return m.guests[path] }
-
-// HandleGuests works like [Handle], and lets guests call, too.
-func HandleGuests[In, Out any](m *Mux, path string, f Func[In, Out]) {
-	if m.guests == nil {
-		m.guests = map[string]bool{}
+// Rights returns those of a path. One that is not mounted as it is, such as the files of a replica, is for servers alone.
+func (m *Mux) Rights(path string) Rights {
+	if rights, named := m.rights[path]; named {
+		return rights
 	}
-	m.guests[path] = true
-	Handle(m, path, f)
+	return AmongServers
 }
 
 // Handle mounts a call. A message that is no valid JSON is refused before f is called. Unknown
 // fields are ignored: hosts are upgraded one after the other, so a newer agent may send them.
-func Handle[In, Out any](m *Mux, path string, f Func[In, Out]) {
+func Handle[In, Out any](m *Mux, path string, rights Rights, f Func[In, Out]) {
+	m.declare(path, rights)
 	newMessage := func() any { return new(In) }
 	m.mount(path, newMessage, func(ctx context.Context, from string, in any) (any, error) {
 		return f(ctx, from, *in.(*In))
@@ -77,7 +95,6 @@ func Handle[In, Out any](m *Mux, path string, f Func[In, Out]) {
 
 // mount is not generic, so that the binary has its code once and not for each call.
 func (m *Mux) mount(path string, newMessage func() any, f Func[any, any]) {
-	m.paths = append(m.paths, path)
 	m.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
 		from := peer.NodeOf(r)
 		if from == "" {

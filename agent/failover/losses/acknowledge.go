@@ -20,7 +20,9 @@ type acknowledgeReply struct {
 }
 
 // Register mounts the call at [PathAcknowledge].
-func (l *Ledger) Register(mux *rpc.Mux) { rpc.Handle(mux, PathAcknowledge, l.handleAcknowledge) }
+func (l *Ledger) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, PathAcknowledge, rpc.Servers, l.handleAcknowledge)
+}
 
 // handleAcknowledge marks all open losses of this host as acknowledged, and returns how many there were.
 func (l *Ledger) handleAcknowledge(_ context.Context, from string, _ cluster.Empty) (reply acknowledgeReply, err error) {

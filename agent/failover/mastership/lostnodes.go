@@ -134,7 +134,7 @@ func (s *Supervisor) isBack(ctx context.Context, host string) bool {
 	case member:
 		return m.Status == gossip.Alive
 	}
-	return !s.cluster.IsServer(host) && s.host.Kubernetes.LostHostAnswers(ctx, host) // a Node without an agent
+	return !s.cluster.InRaft(host) && s.host.Kubernetes.LostHostAnswers(ctx, host) // a Node without an agent
 }
 
 // isStandby reports whether another host knows the present term and says that it is a standby.

@@ -209,18 +209,18 @@ func (s *Supervisor) newExecutor(t *takeover.Takeover) *executor {
 
 // Register mounts the calls about the lease, and the datastore and the identity of the control plane for standbys.
 func (s *Supervisor) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathRenew, s.handleRenewal)
-	rpc.Handle(mux, PathReport, s.handleReport)
-	rpc.Handle(mux, PathRelease, s.controller.handleRelease)
-	rpc.Handle(mux, PathRaftTerm, s.handleRaftTerm)
-	rpc.Handle(mux, PathPledge, s.controller.handlePledge)
-	rpc.Handle(mux, PathNote, s.handleHistoryNote)
-	rpc.Handle(mux, PathConfirmers, s.handleConfirmers)
-	rpc.Handle(mux, PathProbe, s.handleProbe)
-	rpc.Handle(mux, PathAddress, s.handleAddressQuestion)
-	rpc.Handle(mux, PathAddressYielded, s.handleAddressYielded)
+	rpc.Handle(mux, PathRenew, rpc.Servers, s.handleRenewal)
+	rpc.Handle(mux, PathReport, rpc.Servers, s.handleReport)
+	rpc.Handle(mux, PathRelease, rpc.Servers, s.controller.handleRelease)
+	rpc.Handle(mux, PathRaftTerm, rpc.Members, s.handleRaftTerm)
+	rpc.Handle(mux, PathPledge, rpc.Servers, s.controller.handlePledge)
+	rpc.Handle(mux, PathNote, rpc.Servers, s.handleHistoryNote)
+	rpc.Handle(mux, PathConfirmers, rpc.Servers, s.handleConfirmers)
+	rpc.Handle(mux, PathProbe, rpc.Members, s.handleProbe)
+	rpc.Handle(mux, PathAddress, rpc.Servers, s.handleAddressQuestion)
+	rpc.Handle(mux, PathAddressYielded, rpc.Servers, s.handleAddressYielded)
 	if s.host != nil {
-		mux.Serve(PathReplica, s.restrictToServers(s.host.Source))
+		mux.Serve(PathReplica, rpc.AmongServers, s.restrictToServers(s.host.Source))
 	}
 }
 

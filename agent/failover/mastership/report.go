@@ -88,7 +88,7 @@ func (c *controller) postReport(ctx context.Context, from string, in lease.Candi
 func (s *Supervisor) handleReport(ctx context.Context, from string, in lease.CandidateReport) (cluster.Empty, error) {
 	// Only a member of raft can be a standby. Until the first master has served, any host may report: the one
 	// with the data may do so before raft has added it.
-	if s.cluster.Quorum.State().Served != 0 && !s.cluster.IsServer(from) {
+	if s.cluster.Quorum.State().Served != 0 && !s.cluster.InRaft(from) {
 		return cluster.Empty{}, fmt.Errorf("%s neither votes nor is a candidate, as far as the voters know", from)
 	}
 	return s.controller.postReport(ctx, from, in)

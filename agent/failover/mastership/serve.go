@@ -15,7 +15,7 @@ const PathReplica = "/v1/replica/"
 func (s *Supervisor) restrictToServers(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from := peer.NodeOf(r)
-		if !s.cluster.IsServer(from) {
+		if !s.cluster.InRaft(from) {
 			refusal := fmt.Sprintf("%s neither votes nor is a candidate, as far as %s knows: it gets no replica", from, s.node)
 			http.Error(w, refusal, http.StatusForbidden)
 			return

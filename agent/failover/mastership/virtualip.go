@@ -65,7 +65,7 @@ func (s *Supervisor) reportYields(ctx context.Context, yielded <-chan struct{}) 
 
 // handleAddressYielded corrects the neighbours, if this host has the virtual IP.
 func (s *Supervisor) handleAddressYielded(_ context.Context, from string, _ cluster.Empty) (cluster.Empty, error) {
-	if !s.cluster.IsServer(from) {
+	if !s.cluster.InRaft(from) {
 		return cluster.Empty{}, fmt.Errorf("%s neither votes nor is a candidate, as far as %s knows", from, s.node)
 	}
 	if s.host != nil && s.host.Address != nil {

@@ -46,7 +46,7 @@ func (s *Supervisor) askWitnesses(ctx context.Context) testimony {
 	var first atomic.Pointer[addressAnswer]
 	var calls sync.WaitGroup
 	for _, m := range s.cluster.Pool.Members() {
-		if !isWitness(m) || m.Node == s.node || m.Node == holder || !s.cluster.IsServer(m.Node) {
+		if !isWitness(m) || m.Node == s.node || m.Node == holder || !s.cluster.InRaft(m.Node) {
 			continue
 		}
 		calls.Go(func() {
@@ -70,7 +70,7 @@ func (s *Supervisor) askWitnesses(ctx context.Context) testimony {
 // handleAddressQuestion reports whether a host has the virtual IP, by connecting to the peer port there. A refused
 // connection also proves that.
 func (s *Supervisor) handleAddressQuestion(ctx context.Context, from string, in addressQuestion) (addressAnswer, error) {
-	if !s.cluster.IsServer(from) {
+	if !s.cluster.InRaft(from) {
 		return addressAnswer{}, fmt.Errorf("%s neither votes nor is a candidate, as far as %s knows", from, s.node)
 	}
 	if a := in.Address; !a.Is4() || (!a.IsGlobalUnicast() && !a.IsLinkLocalUnicast()) {

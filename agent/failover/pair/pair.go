@@ -99,7 +99,7 @@ func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, r *readin
 }
 
 // Register mounts the call. A host without a tiebreaker answers it too, since a master may wait for that.
-func (b *Bonder) Register(mux *rpc.Mux) { rpc.Handle(mux, PathCall, b.handleCall) }
+func (b *Bonder) Register(mux *rpc.Mux) { rpc.Handle(mux, PathCall, rpc.AmongServers, b.handleCall) }
 
 // Run keeps the bond until ctx ends.
 func (b *Bonder) Run(ctx context.Context) error {

@@ -94,8 +94,8 @@ func New(c *cluster.Directory, h *host.Host, log *timeline.Log, simulated Kubern
 
 // Register mounts the calls for a witness's report and for the history of lost hosts.
 func (m *Mover) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathWitness, m.handleWitness)
-	rpc.Handle(mux, PathLosses, m.handleLosses)
+	rpc.Handle(mux, PathWitness, rpc.Servers, m.handleWitness)
+	rpc.Handle(mux, PathLosses, rpc.MemberToServer, m.handleLosses)
 }
 
 // connect returns a client for this master's API, which the caller closes. In a simulation without a simulated API it

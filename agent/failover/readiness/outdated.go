@@ -75,7 +75,7 @@ func (c *Checker) judgeAgain(ctx context.Context, before *Outdated) *Outdated {
 	fresh := map[string]lease.DataPosition{}
 	silent := c.collectPositions(ctx, c.cluster.Quorum.State(), fresh)
 	answers := maps.Clone(before.answers)
-	maps.DeleteFunc(answers, func(node string, _ lease.DataPosition) bool { return !c.cluster.IsServer(node) })
+	maps.DeleteFunc(answers, func(node string, _ lease.DataPosition) bool { return !c.cluster.InRaft(node) })
 	maps.Copy(answers, fresh)
 	now := judge(before.comparison, answers, silent)
 	if now == nil || !now.Binding {

@@ -102,10 +102,10 @@ func New(d *cluster.Directory, h *host.Host, t *takeover.Takeover, j *takeover.J
 
 // Register mounts the calls with which other members ask about this host.
 func (c *Checker) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathFacts, c.handleFacts)
-	rpc.Handle(mux, PathPosition, c.handlePosition)
-	rpc.Handle(mux, PathAcknowledged, c.handleAcknowledged)
-	rpc.Handle(mux, cluster.PathCheck, c.HandleCheck)
+	rpc.Handle(mux, PathFacts, rpc.AmongServers, c.handleFacts)
+	rpc.Handle(mux, PathPosition, rpc.Members, c.handlePosition)
+	rpc.Handle(mux, PathAcknowledged, rpc.Servers, c.handleAcknowledged)
+	rpc.Handle(mux, cluster.PathCheck, rpc.AmongServers, c.HandleCheck)
 }
 
 // Run inspects and checks this candidate until ctx ends. On another host it has nothing to do.

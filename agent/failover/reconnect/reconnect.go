@@ -59,7 +59,9 @@ func New(c *cluster.Directory, h *host.Host) *Notifier {
 }
 
 // Register mounts the call at [Path].
-func (n *Notifier) Register(mux *rpc.Mux) { rpc.Handle(mux, Path, n.handleClientList) }
+func (n *Notifier) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, Path, rpc.AmongServers, n.handleClientList)
+}
 
 // handleClientList stores the list of clients that the current master sends.
 func (n *Notifier) handleClientList(_ context.Context, from string, list clientList) (cluster.Empty, error) {

@@ -23,7 +23,7 @@ const presenceLimit = time.Second
 
 // Register mounts the call at PathPresence.
 func (s *Switcher) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathPresence, func(context.Context, string, cluster.Empty) (cluster.Empty, error) { return cluster.Empty{}, nil })
+	rpc.Handle(mux, PathPresence, rpc.AmongServers, func(context.Context, string, cluster.Empty) (cluster.Empty, error) { return cluster.Empty{}, nil })
 }
 
 // isStaying returns false if a member has begun an announced stop or reboot. A mere restart of its agent counts as staying.

@@ -47,9 +47,9 @@ func NewTarget(c *cluster.Directory, h *host.Host, m *health.Monitor, r *readine
 
 // Register mounts the calls with which the master checks and prepares this standby.
 func (t *Target) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, drain.PathProve, t.handleProve)
-	rpc.Handle(mux, PathTarget, t.handleChecks)
-	rpc.Handle(mux, PathPrepare, t.handlePrepare)
+	rpc.Handle(mux, drain.PathProve, rpc.AmongServers, t.handleProve)
+	rpc.Handle(mux, PathTarget, rpc.AmongServers, t.handleChecks)
+	rpc.Handle(mux, PathPrepare, rpc.AmongServers, t.handlePrepare)
 }
 
 // handleProve compares this standby's replica with the datastore of the master, which asks.

@@ -32,7 +32,7 @@ const (
 
 // Register mounts the call.
 func (g *Guard) Register(mux *rpc.Mux) {
-	mux.Serve(PathStore, http.HandlerFunc(g.serveConfirm))
+	mux.Serve(PathStore, rpc.AmongServers, http.HandlerFunc(g.serveConfirm))
 }
 
 // serveConfirm reads the stream of one standby's confirmations, on the master, and gives each to [lease.Gate].
@@ -47,7 +47,7 @@ func (g *Guard) serveConfirm(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Connection", "close") // else the server waits for the end of the body
 		http.Error(w, why, http.StatusConflict)
 	}
-	if err != nil || !g.cluster.IsServer(from) {
+	if err != nil || !g.cluster.InRaft(from) {
 		refuse("only a candidate confirms, for a term")
 		return
 	}

@@ -47,7 +47,7 @@ func New(c *cluster.Directory, q *rolling.Queue) *Announcer {
 
 // Register mounts the call.
 func (a *Announcer) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, Path, a.handle)
+	rpc.Handle(mux, Path, rpc.Members, a.handle)
 }
 
 func (a *Announcer) handle(_ context.Context, from string, in notice) (cluster.Empty, error) {

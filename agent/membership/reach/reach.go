@@ -61,7 +61,7 @@ func New(c *cluster.Directory, h *host.Host, s *mastership.Supervisor, log *time
 }
 
 // Register mounts the callback.
-func (c *Checker) Register(mux *rpc.Mux) { rpc.Handle(mux, Path, c.callBack) }
+func (c *Checker) Register(mux *rpc.Mux) { rpc.Handle(mux, Path, rpc.Members, c.callBack) }
 
 func (c *Checker) callBack(ctx context.Context, from string, in request) (reply, error) {
 	if _, err := c.cluster.Resolve(from); err != nil {

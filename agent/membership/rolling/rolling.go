@@ -88,12 +88,12 @@ func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, restartin
 func (q *Queue) Restarting(ctx context.Context) bool { return q.restarting(ctx) }
 
 // Register mounts the call.
-func (q *Queue) Register(mux *rpc.Mux) { rpc.Handle(mux, Path, q.handle) }
+func (q *Queue) Register(mux *rpc.Mux) { rpc.Handle(mux, Path, rpc.Members, q.handle) }
 
 // Run tells the arbiter that this agent is back. It ends when the arbiter knows, or counts on it
 // again anyway.
 func (q *Queue) Run(ctx context.Context) error {
-	if !q.cluster.IsServer(q.cluster.Config.Node) { // nobody needed it
+	if !q.cluster.InRaft(q.cluster.Config.Node) { // nobody needed it
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, absence)
@@ -206,7 +206,7 @@ func (q *Queue) handle(ctx context.Context, from string, in request) (reply, err
 		if !q.cluster.Quorum.IsLeader() {
 			return reply{Why: cluster.ErrNoArbiter.Error()}, nil
 		}
-		if !q.cluster.IsServer(from) {
+		if !q.cluster.InRaft(from) {
 			return reply{OK: true}, nil // nobody needs it
 		}
 		if other := q.lock.take(q.cluster.Clock(), from); other != "" {

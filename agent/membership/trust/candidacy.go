@@ -10,7 +10,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 )
 
-// PathCandidacy is the route by which a voter asks the master what a new host needs to become a candidate.
+// PathCandidacy is the route by which a server asks the master what a new host needs to become a candidate.
 const PathCandidacy = "/v1/trust/candidacy"
 
 // masterSettings is the response on [PathCandidacy].

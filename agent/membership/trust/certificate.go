@@ -2,6 +2,7 @@ package trust
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -20,34 +21,37 @@ type certifyReply struct {
 // renewAgain is the time after which this host tries again to renew its certificate.
 const renewAgain = time.Hour
 
-// renewCertificate replaces this host's certificate when it has used up two thirds of its life, or when
-// another CA issues now.
+// renewCertificate replaces this host's certificate when it has used up two thirds of its life, when
+// another CA issues now, or when it was demoted.
 func (r *Registrar) renewCertificate(ctx context.Context) {
 	r.mu.Lock()
 	again, outdated := renewAgain, r.cluster.Identity.Outdated()
-	if outdated {
+	demoted := r.cluster.Identity.Restricted() && r.cluster.Identity.Rank() < r.cluster.Identity.CertifiedRank()
+	if outdated || demoted {
 		again = maintainInterval / 2 // the change of the CA waits for this host
 	}
 	due := time.Since(r.renewedAt) >= again
 	r.mu.Unlock()
-	if !due || !r.cluster.Identity.Due(r.cluster.Now()) && !outdated || !r.cluster.Roster().Has(r.node, r.cluster.Identity.KeySum()) {
+	needed := outdated || demoted || r.cluster.Identity.Due(r.cluster.Now())
+	if !due || !needed || !r.cluster.Roster().Has(r.node, r.cluster.Identity.KeySum()) {
 		return
 	}
 	r.mu.Lock()
 	r.renewedAt = time.Now()
 	r.mu.Unlock()
-	err := error(cluster.ErrNoArbiter)
-	if cas, _, e := cluster.ParseCAs(r.cluster.Roster().CA); outdated && e == nil && len(cas) > 0 {
+	if outdated {
 		// The CAs are written first: without them the new certificate would not count after a restart.
-		if err := peer.WriteCAs(r.cluster.Config.Peer.PKIDir, cas); err != nil {
+		if err := peer.WriteCAs(r.cluster.Config.Peer.PKIDir, r.cluster.Identity.TrustedCAs()); err != nil {
 			r.cluster.WarnOnce("the certificate of this host could not be renewed", err)
 			return
 		}
 	}
-	if ca, e := peer.LoadAuthority(r.cluster.Config.Peer.PKIDir); e == nil {
+	ca, err := r.cluster.Authority()
+	if err == nil {
 		err = r.cluster.Identity.Renew(r.cluster.Config.Peer.PKIDir, r.cluster.Identity.Recertify(ca))
 	} else {
-		for _, node := range r.cluster.Voters(true) {
+		err = errors.New("no server answers")
+		for _, node := range r.cluster.Signers(true) {
 			var c certifyReply
 			if err = r.cluster.Ask(ctx, node, PathCertify, cluster.Empty{}, &c); err != nil {
 				continue
@@ -64,9 +68,19 @@ func (r *Registrar) renewCertificate(ctx context.Context) {
 	r.log.Info("the certificate of this host was renewed", "until", r.cluster.Identity.Ends().Format(time.DateOnly), "ca", r.cluster.Identity.IssuedBy())
 }
 
+// showNewRank closes the connections on which this host has shown a certificate of another rank.
+func (r *Registrar) showNewRank() {
+	if rank := r.cluster.Identity.CertifiedRank(); rank != r.shownRank {
+		r.shownRank = rank
+		r.log.Warn("this host has another role in the cluster now", "role", rank.String())
+		r.cluster.Port.DropAll()
+		r.cluster.GossipTags()
+	}
+}
+
 // handleCertify issues the next certificate of a member, on the same key.
 func (r *Registrar) handleCertify(ctx context.Context, from string, _ cluster.Empty) (certifyReply, error) {
-	ca, err := peer.LoadAuthority(r.cluster.Config.Peer.PKIDir)
+	ca, err := r.cluster.Authority()
 	if err != nil {
 		return certifyReply{}, fmt.Errorf("%s does not have the CA's key", r.node)
 	}
@@ -74,6 +88,6 @@ func (r *Registrar) handleCertify(ctx context.Context, from string, _ cluster.Em
 	if cert == nil || !r.cluster.Roster().Has(from, peer.KeySum(cert)) {
 		return certifyReply{}, fmt.Errorf("%s is not enrolled with that key: it can join again with a token", from)
 	}
-	der, err := ca.For(r.cluster.Roster().Trust().Guest(from)).Renewed(cert)
+	der, err := ca.For(r.cluster.Port.CallerRank(ctx)).Renewed(cert)
 	return certifyReply{der}, err
 }

@@ -16,7 +16,7 @@ import (
 const PathEnrol = "/v1/trust/enrol"
 
 // enrolAgain is the time after which this host asks the same arbiter again to be enrolled. A new one is asked at
-// once: a voter gets the CA's key only when it is enrolled, and may be the next arbiter.
+// once: a server gets the CA's key only when it is enrolled.
 const enrolAgain = 10 * time.Second
 
 // EnrolRequest is empty if a member asks for itself: its certificate names it and its key. A voter that
@@ -24,6 +24,8 @@ const enrolAgain = 10 * time.Second
 type EnrolRequest struct {
 	Node string `json:"node,omitempty"`
 	Key  []byte `json:"key,omitempty"`
+	// Server is false where a voter of release 9 passes it on. Such a cluster stores no ranks.
+	Server bool `json:"server,omitempty"`
 }
 
 // enrol has this host's key entered in the roster, if the host founded the cluster or joined with an
@@ -38,7 +40,7 @@ func (r *Registrar) enrol(ctx context.Context) {
 	r.enrolledAt, r.enrolledBy = time.Now(), arbiter
 	var err error
 	if r.cluster.Quorum.IsLeader() {
-		_, err = r.HandleEnrol(ctx, r.node, EnrolRequest{r.node, r.cluster.Identity.KeySum()})
+		_, err = r.HandleEnrol(ctx, r.node, EnrolRequest{r.node, r.cluster.Identity.KeySum(), r.cluster.Identity.Rank() == peer.Server})
 	} else {
 		err = cluster.ErrNoArbiter
 		// Each time another voter comes first: one that only claims to have done it must not keep this
@@ -65,7 +67,7 @@ func (r *Registrar) HandleEnrol(ctx context.Context, from string, in EnrolReques
 		if cert == nil {
 			return cluster.Empty{}, errors.New("there is no certificate")
 		}
-		in = EnrolRequest{from, peer.KeySum(cert)}
+		in = EnrolRequest{from, peer.KeySum(cert), peer.RankOf(cert) == peer.Server}
 	case from != r.node && !r.cluster.IsVoter(from):
 		return cluster.Empty{}, fmt.Errorf("%s does not vote, so it can enrol only itself", from)
 	}
@@ -82,5 +84,5 @@ func (r *Registrar) HandleEnrol(ctx context.Context, from string, in EnrolReques
 		}
 		r.log.Warn("a host was not enrolled: another host of its name is a member", "node", in.Node, "from", from)
 	}
-	return cluster.Empty{}, r.cluster.Quorum.Apply(ctx, quorum.Enrol(in.Node, in.Key))
+	return cluster.Empty{}, r.cluster.Quorum.Apply(ctx, quorum.Enrol(in.Node, in.Key, r.cluster.RankToStore(in.Server)))
 }

@@ -1,6 +1,7 @@
 package trust
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,12 +16,12 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// A host that joins with a token asks any member (peer.Join). Only a voter can let it in, because it
-// has the CA's key. The voter checks the proof that the host has the token's secret, and has the
+// A host that joins with a token asks any member (peer.Join). Only a server can let it in, because it
+// has the CA's key. The server checks the proof that the host has the token's secret, and has the
 // arbiter record the use of the token in the replicated state. Only then it signs the certificate. So a
-// token for one host lets in one host, whichever voter is asked.
+// token for one host lets in one host, whichever server is asked.
 
-// PathAdmit is the route by which a voter asks the arbiter to admit a host.
+// PathAdmit is the route by which a server asks the arbiter to admit a host.
 const PathAdmit = "/v1/trust/admit"
 
 type (
@@ -79,28 +80,28 @@ func (r *Registrar) HandleJoin(ctx context.Context, req *peer.JoinRequest) peer.
 	if r.wrongProofs.refuses(ip) {
 		return refuse(peer.JoinBusy, "%d wrong tokens came from %s within a minute: try again in a minute", maxWrong, ip)
 	}
-	ca, err := peer.LoadAuthority(r.cluster.Config.Peer.PKIDir)
-	if err != nil || !r.cluster.IsVoter(r.node) {
-		return peer.JoinReply{Code: peer.JoinElsewhere, Error: r.node + " cannot let hosts in, the voters can", See: r.cluster.VoterAddrs()}
+	ca, err := r.cluster.Authority()
+	// An arbiter of release 9 admits hosts for voters alone.
+	if err != nil || (!r.cluster.Identity.Restricted() && !r.cluster.IsVoter(r.node)) {
+		return peer.JoinReply{Code: peer.JoinElsewhere, Error: r.node + " cannot let hosts in, the servers can", See: r.cluster.SignerAddrs()}
 	}
 	token, ok := r.cluster.Quorum.State().Trust.Token(req.Token)
-	pub := token.Key
 	if !ok { // it may have been created a moment ago: the arbiter knows it first
-		k, err := askArbiter(ctx, r, PathToken, tokenRequest{req.Token}, r.handleToken)
-		if err != nil { // a voter that has just booted or is cut off lacks the newest tokens; another may have them
+		token, err = askArbiter(ctx, r, PathToken, tokenRequest{req.Token}, r.handleToken)
+		if err != nil { // a server that has just booted or is cut off lacks the newest tokens; another may have them
 			r.wrongProofs.add(ip)
 			reply := refuse(peer.JoinNotNow, "%s does not know the token %s, and could not ask the other voters: %v. Nothing is lost, try again", r.node, req.Token, err)
-			reply.See = r.cluster.VoterAddrs()
+			reply.See = r.cluster.SignerAddrs()
 			return reply
 		}
-		pub, ok = k.Key, len(k.Key) > 0
+		ok = len(token.Key) > 0
 	}
 	if !ok {
 		r.wrongProofs.add(ip)
 		err := r.cluster.Quorum.State().Trust.Admits(req.Token, req.Node, nil, r.cluster.Now())
 		return refuse(string(quorum.TokenUnknown), "%v", err)
 	}
-	if !req.Proves(pub) {
+	if !req.Proves(token.Key) {
 		r.wrongProofs.add(ip)
 		return refuse(peer.JoinBadProof, "the proof does not fit the token %s: it was not signed with the token's secret, or was made for another connection", req.Token)
 	}
@@ -111,7 +112,10 @@ func (r *Registrar) HandleJoin(ctx context.Context, req *peer.JoinRequest) peer.
 	case rep.Code != "":
 		return refuse(rep.Code, "%s", rep.Why)
 	}
-	cert, err := ca.For(rep.Guest).Certify(req.Node, req.Key())
+	if err := r.checkSigned(token, req); err != nil {
+		return refuse(peer.JoinBadProof, "%v", err)
+	}
+	cert, err := ca.For(cluster.RankOf(token.Guest || rep.Guest, token.Rank)).Certify(req.Node, req.Key())
 	if err != nil {
 		return refuse(peer.JoinNotNow, "%v", err)
 	}
@@ -128,6 +132,20 @@ func (r *Registrar) HandleJoin(ctx context.Context, req *peer.JoinRequest) peer.
 	r.log.Warn("a host joins", "node", req.Node, "token", req.Token, "from", req.From().String())
 	r.timeline.Note("let %s in, from %s, with the token %s", req.Node, ip, req.Token)
 	return reply
+}
+
+// checkSigned returns an error unless a server has signed the token, for this name and time. The arbiter, which keeps the
+// tokens and has admitted the host, may be any member.
+func (r *Registrar) checkSigned(token quorum.Token, req *peer.JoinRequest) error {
+	switch {
+	case !r.cluster.Identity.Restricted() || offTokenSignature:
+		return nil
+	case !r.cluster.Identity.Signed(tokenKind, token.Statement(), token.Signature):
+		return fmt.Errorf("no server has signed the token %s: `relevo token create` on a server makes a new one", req.Token)
+	case cmp.Or(token.Node, req.Node) != req.Node || r.cluster.Now().After(token.Until.Add(peer.ClocksAgree)):
+		return fmt.Errorf("the token %s has expired, or is for another name: `relevo token create` on a server makes a new one", req.Token)
+	}
+	return nil
 }
 
 // askArbiter calls the arbiter for a host that joins. Hosts join in a row, and the vote of one makes another voter the arbiter
@@ -171,10 +189,7 @@ func joinKeys(g quorum.GossipKeys) [][]byte {
 }
 
 // handleAdmit admits a host by its token, on the arbiter.
-func (r *Registrar) handleAdmit(ctx context.Context, from string, in admitRequest) (admitReply, error) {
-	if !r.cluster.IsVoter(from) {
-		return admitReply{}, fmt.Errorf("%s does not vote, and only voters let hosts in", from)
-	}
+func (r *Registrar) handleAdmit(ctx context.Context, _ string, in admitRequest) (admitReply, error) {
 	t := r.cluster.Quorum.State().Trust
 	// A removed member counts as gone, although gossip may still show it as alive for a while.
 	removed := cluster.RosterOf(t).WasRemoved(in.Node)
@@ -189,7 +204,7 @@ func (r *Registrar) handleAdmit(ctx context.Context, from string, in admitReques
 			return admitReply{Code: string(quorum.NameTaken), Why: fmt.Sprintf("there is a member called %s already, and it is alive at %s: give this host another name with --node, or stop that one first", in.Node, m.Addr)}, nil
 		}
 	}
-	if k, _ := t.Token(in.Token); k.Guest && r.cluster.IsServer(in.Node) {
+	if k, _ := t.Token(in.Token); k.Guest && r.cluster.InRaft(in.Node) {
 		return admitReply{}, fmt.Errorf("the former %s still gets the replicated state, which a guest must not get: that ends within seconds", in.Node)
 	}
 	err := r.cluster.Quorum.Apply(ctx, quorum.Admit(in.Token, in.Node, in.Key))

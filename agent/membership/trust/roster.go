@@ -14,10 +14,11 @@ import (
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Raft replicates the roster to voters and candidates. The other members, and hosts that were switched
-// off, ask a voter for it. The voter's answer has a version and is signed with the CA's key.
+// off, ask a server for it. The server's answer has a version and is signed with the CA's key.
 
 // PathRoster is the route by which a member gets the signed roster.
 const PathRoster = "/v1/trust/roll"
@@ -58,7 +59,7 @@ func (r *Registrar) ApplyTrust(t quorum.Trust) error {
 }
 
 // enforce puts a newer roster in force: first in memory, then on disk. s is the same roster as JSON,
-// with signatures if a voter sent it.
+// with signatures if a server sent it.
 func (r *Registrar) enforce(roster cluster.Roster, s cluster.SignedRoster) error {
 	r.enforcing.Lock()
 	defer r.enforcing.Unlock()
@@ -70,11 +71,12 @@ func (r *Registrar) enforce(roster cluster.Roster, s cluster.SignedRoster) error
 	if err != nil {
 		return err
 	}
-	if r.predatesJoin(rules) {
-		return nil // it comes from this host's own Raft log
+	if !r.keepProvenCAs(&rules, former, roster) {
+		return nil // it comes from an old part of the Raft log, or from an arbiter in wrong hands
 	}
-	r.cluster.SetRoster(roster)
 	r.cluster.Identity.SetRules(rules)
+	r.cluster.SetRoster(roster)
+	wait.Wake(r.wake)
 	if len(s.Sigs) == 0 { // it comes from Raft
 		r.auditJoins(former, roster)
 	}
@@ -155,7 +157,7 @@ func (r *Registrar) HandleRoster(_ context.Context, _ string, in RosterRequest) 
 	return s, nil
 }
 
-// askForRoster asks the voters for a newer roster if gossip mentions one, or if gossip shows no other
+// askForRoster asks the servers for a newer roster if gossip mentions one, or if gossip shows no other
 // member: the gossip key may have been changed while this host was away. Gossip is only a hint; a
 // roster counts only with a signature by the CA.
 func (r *Registrar) askForRoster(ctx context.Context) {
@@ -180,10 +182,10 @@ func (r *Registrar) askForRoster(ctx context.Context) {
 	}
 }
 
-// fetchRoster asks one voter after the other, until this host has a newer roster, of the version hint at least.
+// fetchRoster asks one server after the other, until this host has a newer roster, of the version hint at least.
 func (r *Registrar) fetchRoster(ctx context.Context, hint uint64, alone bool) {
 	have := r.cluster.Roster().Version
-	for _, node := range r.cluster.Voters(alone) {
+	for _, node := range r.cluster.Signers(alone) {
 		var s cluster.SignedRoster
 		if err := r.cluster.Ask(ctx, node, PathRoster, RosterRequest{r.cluster.Roster().Version}, &s); err != nil || len(s.Roster) == 0 {
 			continue
@@ -199,7 +201,7 @@ func (r *Registrar) fetchRoster(ctx context.Context, hint uint64, alone bool) {
 			r.cluster.WarnOnce("a list of the members from "+node+" was not accepted", err)
 			continue
 		}
-		// A host that only claims to vote can repeat an older signed roster: then the next one is asked.
+		// A host that only claims to be a server can repeat an older signed roster: then the next one is asked.
 		if now := r.cluster.Roster().Version; now > have && now >= hint {
 			return
 		}

@@ -33,7 +33,7 @@ func FuzzRoster(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	next, cross, err := peer.NextAuthority(filepath.Join(dir, "pki"))
+	next, cross, err := peer.NextAuthority(filepath.Join(dir, "pki"), false)
 	if err != nil {
 		f.Fatal(err)
 	}

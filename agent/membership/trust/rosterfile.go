@@ -1,11 +1,13 @@
 package trust
 
 import (
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
@@ -33,20 +35,40 @@ func (r *Registrar) ReadRoster() error {
 	if err != nil {
 		return damaged(r.rosterPath(), err)
 	}
-	if r.predatesJoin(rules) {
+	if !r.keepProvenCAs(&rules, cluster.Roster{}, roster) {
 		r.log.Info("the stored roster is from before this host joined again: it asks the others for the present one")
 		return nil
 	}
-	r.cluster.SetRoster(roster)
 	r.cluster.Identity.SetRules(rules)
+	r.cluster.SetRoster(roster)
 	return nil
 }
 
-// predatesJoin reports whether rules date from before this host joined again. If the CA was changed
-// while the host was no member, those rules trust no CA that it knows, and it would accept nobody.
-// During a change of the CA in which this host takes part, it always knows one of the CAs.
-func (r *Registrar) predatesJoin(rules peer.Rules) bool {
-	return len(rules.CAs) > 0 && !r.cluster.Identity.BelievesAny(rules.CAs)
+// keepProvenCAs reports whether the CAs of a roster follow from those that this host trusts. Otherwise an arbiter
+// could bring in a CA of its own, or one whose key it once had. It is also false for a roster from before this host
+// joined again, if the CA was changed meanwhile.
+//
+// A host that has joined during a change has never trusted the outgoing CA, which is then left out of rules.
+func (r *Registrar) keepProvenCAs(rules *peer.Rules, former, roster cluster.Roster) bool {
+	follows := func(ca *x509.Certificate) bool {
+		return offCAProof || r.cluster.Identity.Follows(ca, roster.CA.Crosses())
+	}
+	switch {
+	case len(rules.CAs) == 0:
+		return len(former.CA.Certs) == 0
+	case !follows(rules.CAs[0]):
+		return false
+	case len(rules.CAs) == 1 || follows(rules.CAs[1]):
+		return true
+	}
+	rules.CAs = rules.CAs[:1]
+	return roster.CA.Stage == 2
+}
+
+// IsServer reports whether the roster that an agent has stored in dataDir has node as a server.
+func IsServer(dataDir, node string) bool {
+	roster, _ := loadRoster(rosterIn(dataDir)) // Without one nobody is.
+	return slices.Contains(roster.Trust().Servers(), node)
 }
 
 // OtherMembers counts the members beside node in the roster that an agent has stored. known is false if there

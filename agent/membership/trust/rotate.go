@@ -40,7 +40,7 @@ func (r *Registrar) OrderRotate(ctx context.Context, o api.Order, d api.Done) (a
 		if o.Finish {
 			return r.finishCA(ctx, o, d)
 		}
-		return r.beginCA(ctx, o, d)
+		return r.beginCA(ctx, o.By, false, d)
 	}
 	return d, fmt.Errorf("only gossip-key, ca and tokens can be rotated, not %q", o.To)
 }
@@ -108,7 +108,13 @@ func (r *Registrar) handleMemberState(context.Context, string, cluster.Empty) (c
 }
 
 func (r *Registrar) ownState() cluster.MemberState {
-	return cluster.MemberState{Version: r.cluster.Roster().Version, CAKeys: r.CAKeys(), CAs: r.cluster.Identity.Believes(), CA: r.cluster.Identity.IssuedBy(), Arbiter: r.cluster.Quorum.Leader()}
+	return cluster.MemberState{
+		Version: r.cluster.Roster().Version,
+		CAKeys:  r.CAKeys(),
+		CAs:     r.cluster.Identity.Believes(),
+		CA:      r.cluster.Identity.IssuedBy(),
+		Arbiter: r.cluster.Quorum.Leader(),
+	}
 }
 
 // MemberStates asks the given members for their states, if they are alive. silent holds the ones that

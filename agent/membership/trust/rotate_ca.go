@@ -23,15 +23,30 @@ import (
 //  2. The new CA issues, and every member gets a certificate by it, on the key that it has.
 //  3. The old CA is not trusted any more.
 //
-// The arbiter takes the steps. Another arbiter can go on at any moment, because everything but the new
-// CA's key is replicated. Most voters must have that key before the new CA issues. If the only host that
-// has it is lost before, another new CA is made.
+// The arbiter takes the steps, and a server makes the new CA for it. Another arbiter can go on at any moment,
+// because everything but the new CA's key is replicated. Two servers must have that key before the new CA
+// issues. If the only host that has it is lost before, another new CA is made.
 //
 // During the change a certificate by the old CA counts only for members that have none by the new one,
 // and only on the key in the roster. So from the first step on, a thief of the old CA's key can do
 // nothing with it; and a member that was away can still come back, however late.
 
 const caStages = 3
+
+// PathNextCA is the route by which the arbiter has a server make a new CA.
+const PathNextCA = "/v1/trust/next-ca"
+
+type (
+	nextCARequest struct {
+		Restrict bool `json:"restrict,omitempty"`
+	}
+	// nextCA has certificates (DER), and no key.
+	nextCA struct {
+		Old   []byte `json:"old"`
+		New   []byte `json:"new"`
+		Cross []byte `json:"cross"`
+	}
+)
 
 // storeCAs writes the trusted CAs to the disk, if they differ between two rosters. The later roster is
 // in force already.
@@ -40,10 +55,7 @@ func (r *Registrar) storeCAs(former, roster cluster.Roster) error {
 	if was.Stage == now.Stage && slices.EqualFunc(was.Certs, now.Certs, slices.Equal[[]byte]) {
 		return nil
 	}
-	cas, _, err := cluster.ParseCAs(now)
-	if err != nil || len(cas) == 0 {
-		return err
-	}
+	cas := r.cluster.Identity.TrustedCAs()
 	r.log.Info("this host trusts other CAs now", "issuing", r.cluster.Identity.IssuingCA(), "cas", len(cas), "stage", now.Stage)
 	dir := r.cluster.Config.Peer.PKIDir
 	if err := peer.WriteCAs(dir, cas); err != nil {
@@ -66,7 +78,7 @@ func (r *Registrar) storeCAs(former, roster cluster.Roster) error {
 }
 
 // beginCA makes a new CA, which all members trust from now on, on the arbiter.
-func (r *Registrar) beginCA(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+func (r *Registrar) beginCA(ctx context.Context, by string, restrict bool, d api.Done) (api.Done, error) {
 	s := r.cluster.Quorum.State()
 	switch t := s.Trust; {
 	case t.CA.Stage != 0:
@@ -74,7 +86,10 @@ func (r *Registrar) beginCA(ctx context.Context, o api.Order, d api.Done) (api.D
 	case r.cluster.Roster().Version < t.Version:
 		return d, errors.New("the arbiter has just changed: try again in some seconds")
 	}
-	if err := r.proposeCA(ctx, 0, o.By); err != nil {
+	if err := r.requireSecondServer(s.Trust); err != nil {
+		return d, err
+	}
+	if err := r.proposeCA(ctx, 0, by, restrict); err != nil {
 		return d, err
 	}
 	d.Text = "the CA is being changed: `relevo rotate status` shows the progress"
@@ -105,17 +120,44 @@ func (r *Registrar) beginCA(ctx context.Context, o api.Order, d api.Done) (api.D
 
 // proposeCA makes a new CA, and has all members trust it beside the old one. stage is the present stage:
 // 1 means that this CA takes the place of another new one.
-func (r *Registrar) proposeCA(ctx context.Context, stage int, by string) error {
-	dir := r.cluster.Config.Peer.PKIDir
-	old, err := peer.LoadAuthority(dir)
-	if err != nil {
-		return fmt.Errorf("the arbiter, %s, cannot make a CA yet: %w", r.node, err)
-	}
-	ca, cross, err := peer.NextAuthority(dir)
+func (r *Registrar) proposeCA(ctx context.Context, stage int, by string, restrict bool) error {
+	ca, err := cluster.CallSigner(ctx, r.cluster, PathNextCA, nextCARequest{restrict}, r.handleNextCA)
 	if err != nil {
 		return fmt.Errorf("make a new CA: %w", err)
 	}
-	return r.cluster.Quorum.Apply(ctx, quorum.BeginCA(stage, old.Certificate().Raw, ca.Raw, cross.Raw, by))
+	return r.cluster.Quorum.Apply(ctx, quorum.BeginCA(stage, ca.Old, ca.New, ca.Cross, by))
+}
+
+// handleNextCA makes a new CA for the arbiter, and keeps its key.
+func (r *Registrar) handleNextCA(_ context.Context, from string, in nextCARequest) (nextCA, error) {
+	if from != r.cluster.Quorum.Leader() {
+		return nextCA{}, fmt.Errorf("%s is not the arbiter, as far as %s knows: try again in some seconds", from, r.node)
+	}
+	old, err := r.cluster.Authority()
+	if err != nil {
+		return nextCA{}, err
+	}
+	ca, cross, err := peer.NextAuthority(r.cluster.Config.Peer.PKIDir, in.Restrict)
+	if err != nil {
+		return nextCA{}, err
+	}
+	return nextCA{old.Certificate().Raw, ca.Raw, cross.Raw}, nil
+}
+
+// neededKeyCopies returns how many hosts must have the key of a new CA before it issues: two, unless there is only one
+// server. In a cluster that is not restricted, the voters that are alive have it.
+func neededKeyCopies(t quorum.Trust) int {
+	servers := slices.DeleteFunc(slices.Clone(t.Members), func(m quorum.Enrolled) bool { return m.Rank != quorum.RankServer })
+	return min(max(len(servers), 1), 2)
+}
+
+// requireSecondServer refuses a change of the CA that would wait in its first step, during which no token can be made.
+func (r *Registrar) requireSecondServer(t quorum.Trust) error {
+	away := slices.DeleteFunc(r.away(), func(node string) bool { return !r.cluster.IsServer(node) })
+	if len(t.Servers())-len(away) < neededKeyCopies(t) {
+		return fmt.Errorf("the key of a new CA must be on two servers, and %s is away: switch it on, or `sudo relevo remove` it", strings.Join(away, ", "))
+	}
+	return nil
 }
 
 // CancelCA cancels a change of the CA, on the arbiter. That is possible during the first step, when the
@@ -189,7 +231,7 @@ func (r *Registrar) rotateCA(ctx context.Context) {
 	}
 }
 
-// letNewCAIssue takes the second step, if all members that are alive trust the new CA, and most voters,
+// letNewCAIssue takes the second step, if all members that are alive trust the new CA, and enough servers,
 // among them all that are alive, have its key.
 func (r *Registrar) letNewCAIssue(ctx context.Context, t quorum.Trust) error {
 	next, err := Fingerprint(t.CA.Certs[1])
@@ -201,32 +243,26 @@ func (r *Registrar) letNewCAIssue(ctx context.Context, t quorum.Trust) error {
 		members = slices.DeleteFunc(slices.Clone(members), func(m quorum.Enrolled) bool { return m.Guest })
 	}
 	states, silent := r.MemberStates(ctx, members)
-	servers, err := r.cluster.Quorum.Servers()
-	if err != nil {
-		return err
+	if len(silent) > 0 {
+		return nil
 	}
-	voters, withKey, withoutKey := 0, 0, 0
-	for _, s := range servers {
-		if !s.Voter {
-			continue
-		}
-		voters++
-		if slices.Contains(silent, s.Node) {
-			return nil // it may have the key
-		}
-		if st, ok := states[s.Node]; !ok {
-			continue // it is away
-		} else if slices.Contains(st.CAKeys, next) {
+	withKey := 0
+	withoutKey := 0
+	for node, s := range states {
+		switch {
+		case !r.cluster.IsServer(node):
+		case slices.Contains(s.CAKeys, next):
 			withKey++
-		} else {
+		case len(s.CAKeys) > 0 || r.cluster.IsVoter(node):
 			withoutKey++
 		}
 	}
 	if withKey == 0 && withoutKey > 0 {
 		r.log.Warn("the key of the new CA was lost with the host that made it: making another CA")
-		return r.proposeCA(ctx, 1, t.CA.By)
+		restrict := slices.ContainsFunc(t.Members, func(m quorum.Enrolled) bool { return m.Rank != "" })
+		return r.proposeCA(ctx, 1, t.CA.By, restrict)
 	}
-	if len(silent) > 0 || withoutKey > 0 || 2*withKey <= voters {
+	if withoutKey > 0 || withKey < neededKeyCopies(t) {
 		return nil
 	}
 	for _, s := range states {
@@ -316,10 +352,8 @@ func (r *Registrar) caRotation(ctx context.Context, s quorum.State) api.CARotati
 	return out
 }
 
-// Problems returns a problem for the status if a change of the CA waits for members. It reads the
-// roster, which also hosts have that do not get the replicated state.
-func (r *Registrar) Problems() []api.Problem {
-	t := r.cluster.Roster().Trust()
+// rotationProblems returns a problem for the status if a change of the CA waits for members.
+func rotationProblems(t quorum.Trust) []api.Problem {
 	missing := t.AwaitingNewCert()
 	if t.CA.Stage != 2 || len(missing) == 0 {
 		return nil

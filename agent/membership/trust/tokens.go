@@ -14,24 +14,61 @@ import (
 )
 
 const (
-	// PathToken is the route by which a voter asks the arbiter for the public key of a token.
+	// PathToken is the route by which a server asks the arbiter for a token.
 	PathToken = "/v1/trust/token"
-	// PathTokens is the route by which a member gets the list of the tokens from the arbiter.
+	// PathTokens is the route by which a server gets the list of the tokens from the arbiter.
 	PathTokens = "/v1/trust/tokens"
 )
 
-type (
-	tokenRequest struct {
-		ID string `json:"id"`
-	}
-	tokenReply struct {
-		Key []byte `json:"key,omitempty"` // nil = there is no such token
-	}
-)
+// tokenKind is the kind under which the CA signs a token.
+const tokenKind = "token"
 
-func (r *Registrar) handleToken(_ context.Context, _ string, in tokenRequest) (tokenReply, error) {
-	k, _ := r.cluster.Quorum.State().Trust.Token(in.ID)
-	return tokenReply{k.Key}, nil
+type tokenRequest struct {
+	ID string `json:"id"`
+}
+
+// handleToken returns a token, without a key if there is none of that ID. Release 9 sends and reads only the key.
+func (r *Registrar) handleToken(_ context.Context, _ string, in tokenRequest) (quorum.Token, error) {
+	token, _ := r.cluster.Quorum.State().Trust.Token(in.ID)
+	return token, nil
+}
+
+// SignToken adds to the description of a token what a restricted cluster needs: its end, and this server's signature.
+func (r *Registrar) SignToken(ctx context.Context, spec *api.TokenSpec) error {
+	if !r.cluster.Identity.Restricted() {
+		return nil
+	}
+	ca, err := r.AwaitAuthority(ctx)
+	if err != nil {
+		return fmt.Errorf("sign the token: %w", err)
+	}
+	spec.Until = r.endOf(spec)
+	spec.Signature = ca.Sign(tokenKind, r.tokenOf(spec).Statement())
+	return nil
+}
+
+func (r *Registrar) endOf(spec *api.TokenSpec) time.Time {
+	return r.cluster.Now().Add(min(time.Duration(spec.TTL*float64(time.Second)), MaxTokenTTL)).UTC().Truncate(time.Second)
+}
+
+// tokenOf returns a token as the voters store it.
+func (r *Registrar) tokenOf(spec *api.TokenSpec) quorum.Token {
+	token := quorum.Token{
+		ID:      spec.ID,
+		Key:     spec.Key,
+		Until:   r.endOf(spec),
+		Uses:    spec.Uses,
+		Node:    spec.Node,
+		Replace: spec.Replace,
+		Guest:   spec.Guest,
+	}
+	if r.cluster.Identity.Restricted() {
+		token.Until = spec.Until
+		token.Rank = r.cluster.RankToStore(spec.Server)
+		token.Setup = spec.Setup
+		token.Signature = spec.Signature
+	}
+	return token
 }
 
 // The life of a token: what it is if the person names none, and the longest possible one.
@@ -55,9 +92,9 @@ func (r *Registrar) OrderToken(ctx context.Context, o api.Order, d api.Done) (ap
 	if o.Token.CA != r.cluster.Identity.IssuingCA() {
 		return d, errors.New("the CA was changed a moment ago, and not all members have followed: try again in some seconds")
 	}
-	until := r.cluster.Now().Add(min(time.Duration(o.Token.TTL*float64(time.Second)), MaxTokenTTL)).UTC().Truncate(time.Second)
-	d.Text = fmt.Sprintf("good until %s", until.Format(time.RFC3339))
-	return d, r.cluster.Quorum.Apply(ctx, quorum.NewToken(quorum.Token{ID: o.Token.ID, Key: o.Token.Key, Until: until, Uses: o.Token.Uses, Node: o.Token.Node, Replace: o.Token.Replace, Guest: o.Token.Guest}, o.By))
+	token := r.tokenOf(o.Token)
+	d.Text = fmt.Sprintf("good until %s", token.Until.Format(time.RFC3339))
+	return d, r.cluster.Quorum.Apply(ctx, quorum.NewToken(token, o.By))
 }
 
 // revokeSpareTokens revokes the other tokens for replacing node, after a host has taken that name with the token used.
@@ -80,6 +117,9 @@ const allRevoked = "no token that was created so far lets anybody in any more"
 
 // Tokens returns the tokens with their states, the newest first (api.Source).
 func (r *Registrar) Tokens(ctx context.Context) (api.Tokens, error) {
+	if err := r.cluster.RequireServer(); err != nil {
+		return api.Tokens{}, err
+	}
 	return cluster.CallArbiter(ctx, r.cluster.Arbiter, PathTokens, cluster.Empty{}, r.handleTokens)
 }
 
@@ -87,7 +127,7 @@ func (r *Registrar) handleTokens(context.Context, string, cluster.Empty) (api.To
 	var out api.Tokens
 	now := r.cluster.Now()
 	for _, k := range slices.Backward(r.cluster.Quorum.State().Trust.Tokens) {
-		s := "good"
+		s := api.TokenGood
 		switch {
 		case k.Revoked:
 			s = api.TokenRevoked
@@ -96,7 +136,20 @@ func (r *Registrar) handleTokens(context.Context, string, cluster.Empty) (api.To
 		case now.After(k.Until):
 			s = "expired"
 		}
-		out.Tokens = append(out.Tokens, api.Token{ID: k.ID, State: s, Until: k.Until, Uses: k.Uses, Used: k.Used, Node: k.Node, Replace: k.Replace, Guest: k.Guest, By: k.By, At: k.At})
+		out.Tokens = append(out.Tokens, api.Token{
+			ID:      k.ID,
+			State:   s,
+			Until:   k.Until,
+			Uses:    k.Uses,
+			Used:    k.Used,
+			Node:    k.Node,
+			Replace: k.Replace,
+			Guest:   k.Guest,
+			Server:  k.Rank == quorum.RankServer,
+			Setup:   k.Setup,
+			By:      k.By,
+			At:      k.At,
+		})
 	}
 	return out, nil
 }

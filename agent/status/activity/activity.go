@@ -82,7 +82,7 @@ func New(c *cluster.Directory, s *services.Announcer) *Recorder {
 
 // Register mounts Path, which guests may call, too, and the question of people.
 func (t *Recorder) Register(mux *rpc.Mux) {
-	rpc.HandleGuests(mux, Path, func(context.Context, string, cluster.Empty) (observations, error) { return t.own(), nil })
+	rpc.Handle(mux, Path, rpc.Anybody, func(context.Context, string, cluster.Empty) (observations, error) { return t.own(), nil })
 	mux.Questions = append(mux.Questions, server.Answer(api.PathEvents, t.Events))
 }
 

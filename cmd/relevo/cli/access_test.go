@@ -27,8 +27,8 @@ func (g *grants) AccessList(context.Context) (api.AccessList, error) {
 
 func (g *grants) AccessCreate(_ context.Context, r api.AccessRequest) (api.AccessCreated, error) {
 	ttl := time.Duration(r.Seconds) * time.Second
-	until := now.Add(ttl)                                                              // for the golden file
-	cert, ca, err := peer.IssueAccess(g.pki, r.Name, r.PublicKey, time.Now().Add(ttl)) // by the clock of the CA
+	until := now.Add(ttl)                                                                   // for the golden file
+	cert, ca, err := peer.IssueAccess(g.pki, r.Name, r.PublicKey, time.Now().Add(ttl), nil) // by the clock of the CA
 	if err != nil {
 		return api.AccessCreated{}, err
 	}

@@ -77,7 +77,7 @@ func coreExamples() map[string]string {
   sudo relevo join --address 192.168.1.10 1K3Q9ZXW-…`,
 		"relevo token create": `
   sudo relevo token create
-  sudo relevo token create --uses 3 --ttl 1h
+  sudo relevo token create --server --uses 2 --ttl 1h   # for candidates
   sudo relevo token create --replace pi2   # a new host for a dead one`,
 		"relevo token list": `
   relevo token list`,
@@ -88,6 +88,13 @@ func coreExamples() map[string]string {
   sudo relevo invite pi3 -o pi3.invitation
   sudo true && sudo relevo invite pi3 | ssh pi3 'umask 077; cat >invitation'
   ssh -t pi3 'sudo relevo join invitation && rm invitation'`,
+		"relevo promote": `
+  sudo relevo promote pi3`,
+		"relevo demote": `
+  sudo relevo demote pi3`,
+		"relevo restrict": `
+  sudo relevo restrict --dry-run
+  sudo relevo restrict`,
 		"relevo rename": `
   sudo relevo rename kitchen`,
 		"relevo leave": `

@@ -13,14 +13,14 @@ import (
 func newInviteCommand(a *App) *cobra.Command {
 	var paths setup.Paths
 	output := "-"
-	var replace bool
+	var replace, server bool
 	var flags departureFlags
 	cmd := &cobra.Command{
 		Use:   "invite NAME",
 		Short: "Create an invitation for another host",
 		Long: "Create an invitation, with which the host NAME can join without reaching a member, for\n" +
 			"instance from an SD card image. It holds that host's key: keep it secret, and use `relevo\n" +
-			"token create` if the host can reach a member. Only voters can invite.\n\n" +
+			"token create` if the host can reach a member. Only servers can invite.\n\n" +
 			"A member's name is bound to its key. After --replace the members accept the new host under\n" +
 			"that name, and refuse the old one.",
 		Args: cobra.ExactArgs(1),
@@ -41,7 +41,7 @@ func newInviteCommand(a *App) *cobra.Command {
 		if err := a.prepareReplacement(cmd, replaced, flags); err != nil {
 			return Result{}, err
 		}
-		invitation, err := setup.Invite(cmd.Context(), paths, args[0], agent)
+		invitation, err := setup.Invite(cmd.Context(), paths, args[0], server, agent)
 		if err != nil {
 			return Result{}, AsRoot(err)
 		}
@@ -61,6 +61,7 @@ func newInviteCommand(a *App) *cobra.Command {
 		return result, nil
 	})
 	cmd.Flags().BoolVar(&replace, "replace", false, "let the invited host replace the member NAME, which is dead or was removed")
+	cmd.Flags().BoolVar(&server, "server", false, "the invited host is a server: it gets all keys, and may be a candidate")
 	flags.addOff(cmd)
 	flags.addYes(cmd)
 	addPathFlags(cmd, &paths, false)

@@ -12,7 +12,7 @@ func newJoinCommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join TOKEN|FILE|-",
 		Short: "Add this host to a cluster",
-		Long: "Add this host to a cluster, with a token from `relevo token create` on a member. The host\n" +
+		Long: "Add this host to a cluster, with a token from `relevo token create` on a server. The host\n" +
 			"asks the members under `join:` in its configuration, then those that mDNS finds, and joins\n" +
 			"only that token's cluster. Its private key never leaves it. Case and hyphens in TOKEN do not\n" +
 			"matter.\n\n" +

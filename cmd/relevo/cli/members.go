@@ -68,7 +68,7 @@ func showMembers(p *Printer, m api.Members) {
 	for _, n := range m.Members {
 		rows = append(rows, memberRow(p, n))
 	}
-	p.Table([]string{"NODE", "ROLE", "STATUS", "VOTE", "ADDRESS", "VERSION", "SINCE", "CONDITIONS"}, rows)
+	p.Table([]string{"NODE", "ROLE", "STATUS", "VOTE", "RIGHTS", "ADDRESS", "VERSION", "SINCE", "CONDITIONS"}, rows)
 }
 
 // memberRow returns a member's row in the table of `relevo members`.
@@ -100,7 +100,11 @@ func memberRow(p *Printer, member api.Member) []Span {
 		role.Text += ", " + string(member.Copy)
 		role.Colour = Yellow
 	}
-	return []Span{{Text: member.Node}, role, status, {Text: vote}, {Text: Dash(member.Address)}, {Text: Dash(member.Version)},
+	rights := "-"
+	if member.Server {
+		rights = "server"
+	}
+	return []Span{{Text: member.Node}, role, status, {Text: vote}, {Text: rights}, {Text: Dash(member.Address)}, {Text: Dash(member.Version)},
 		{Text: Dash(p.Since(member.Since))}, {Yellow, conditionNames(member.Conditions)}}
 }
 

@@ -12,7 +12,7 @@ import (
 func TestShowMembers(t *testing.T) {
 	p := &Printer{Now: now}
 	showMembers(p, api.Members{Members: []api.Member{
-		{Node: "pi1", Address: "10.0.0.1:7946", Status: "alive", Role: api.RoleMaster, Voter: true, Candidate: true},
+		{Node: "pi1", Address: "10.0.0.1:7946", Status: "alive", Role: api.RoleMaster, Voter: true, Candidate: true, Server: true},
 		{Node: "pi2", Address: "10.0.0.2:7946", Status: "alive", Role: api.RoleVoter, Voter: true, Arbiter: true},
 		{Node: "pi3", Address: "10.0.0.3:7946", Status: "alive", Role: api.RoleVoter, Reserve: true},
 		{Node: "pi4", Status: "failed", Role: api.RoleMember, Voter: true},
@@ -21,7 +21,8 @@ func TestShowMembers(t *testing.T) {
 	for l := range strings.Lines(p.String()) {
 		got = append(got, strings.Join(strings.Fields(l), " "))
 	}
-	want := []string{"NODE ROLE STATUS VOTE ADDRESS VERSION SINCE CONDITIONS", "pi1 master alive voter 10.0.0.1:7946 - -", "pi2 voter alive arbiter 10.0.0.2:7946 - -", "pi3 member alive reserve 10.0.0.3:7946 - -", "pi4 member failed voter - - -"}
+	want := []string{"NODE ROLE STATUS VOTE RIGHTS ADDRESS VERSION SINCE CONDITIONS", "pi1 master alive voter server 10.0.0.1:7946 - -",
+		"pi2 voter alive arbiter - 10.0.0.2:7946 - -", "pi3 member alive reserve - 10.0.0.3:7946 - -", "pi4 member failed voter - - - -"}
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("it shows\n%s", p.String())
 	}

@@ -144,9 +144,9 @@ func (a *App) runRecovery(ctx context.Context, c *api.Client, req api.Order, pla
 			sanitize.Printable(plan.Lost[0]))
 		return nil
 	}
-	fmt.Fprintf(a.Stdout, "Keep %s switched off. To use one of them as a standby again, run `sudo relevo token create` here "+
+	fmt.Fprintf(a.Stdout, "Keep %s switched off. To use one of them as a standby again, run `sudo relevo token create --server` here "+
 		"and `sudo relevo join TOKEN` there.\n", sanitize.Printable(strings.Join(plan.Lost, ", ")))
-	fmt.Fprintln(a.Stdout, "Voters have the CA's key: if one was stolen, run `sudo relevo rotate ca` now.")
+	fmt.Fprintln(a.Stdout, "Servers have the CA's key: if one is among them, run `sudo relevo rotate ca`.")
 	return nil
 }
 

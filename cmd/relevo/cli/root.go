@@ -181,7 +181,7 @@ func coreGroups(a *App) []Group {
 			newDoctorCommand(a), newReplicaCommand(a), newRehearseCommand(a), newDiffLostCommand(a), newRecoverCommand(a),
 		}},
 		{ID: "keys", Title: "Manage access and keys:", Commands: []*cobra.Command{
-			newAccessCommand(a), newRotateCommand(a), newKubernetesCommand(a),
+			newAccessCommand(a), newRotateCommand(a), newPromoteCommand(a), newDemoteCommand(a), newRestrictCommand(a), newKubernetesCommand(a),
 		}},
 		{ID: "tool", Title: "Configuration, version and help:", Commands: []*cobra.Command{newConfigCommand(a), newVersionCommand(a)}},
 		{ID: "systemd", Title: "Started by systemd:", Commands: []*cobra.Command{

@@ -41,8 +41,8 @@ func newRotateCACommand(a *App) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ca",
 		Short: "Replace the cluster's CA and all certificates",
-		Long: "Replace the cluster's CA and all certificates, for instance after a voter was stolen: every\n" +
-			"voter has the CA's key (`relevo remove` the stolen one first). First all members trust the\n" +
+		Long: "Replace the cluster's CA and all certificates, for instance after a server was stolen: every\n" +
+			"server has the CA's key (`relevo remove` the stolen one first). First all members trust the\n" +
 			"new CA beside the old one, then each gets a new certificate for its key, then the old CA is\n" +
 			"dropped. There is no downtime. The old CA stays trusted only for offline members, until they\n" +
 			"return or are removed.\n\n" +

@@ -43,8 +43,10 @@ func newTokenCreateCommand(a *App) *cobra.Command {
 	cmd.Flags().IntVar(&spec.Uses, "uses", 1, "how many hosts may join with it")
 	cmd.Flags().StringVar(&spec.Node, "node", "", "the only host `name` that may join with it (default: any free name)")
 	addArgumentForFlag(cmd, "node", "NAME")
-	cmd.Flags().StringVar(&replace, "replace", "", "let a new host replace the dead member `NODE`, whose certificates are refused then")
+	cmd.Flags().StringVar(&replace, "replace", "", "let a new host replace the dead member `NODE`, whose certificates are refused then; it is a server if that was one")
 	cmd.Flags().BoolVar(&spec.Guest, "guest", false, "hosts that join with it are guests: read-only members without a vote")
+	cmd.Flags().BoolVar(&spec.Server, "server", false, "hosts that join with it are servers: they get all keys, and may be candidates")
+	cmd.MarkFlagsMutuallyExclusive("guest", "server")
 	var flags departureFlags
 	flags.addOff(cmd)
 	flags.addYes(cmd)
@@ -107,6 +109,9 @@ func (a *App) printJoinInstructions(done api.Done, spec api.TokenSpec, deployabl
 	}
 	if spec.Guest {
 		whom += ", as a guest: it sees everything and decides nothing"
+	}
+	if spec.Server {
+		whom += ", as a server: it gets all keys"
 	}
 	fmt.Fprintf(a.Stdout, "On the new host:\n\n  sudo relevo join %s\n\nThe token is %s, for %s.\n",
 		sanitize.Printable(arguments), sanitize.Printable(done.Text), whom)
@@ -171,6 +176,9 @@ func showTokens(p *Printer, list api.Tokens) {
 		}
 		if token.Guest {
 			who = strings.TrimPrefix(who+" (guest)", "- ")
+		}
+		if token.Server {
+			who = strings.TrimPrefix(who+" (server)", "- ")
 		}
 		rows = append(rows, []Span{{Text: token.ID}, {Text: token.State}, {Text: fmt.Sprintf("%d of %d", token.Used, token.Uses)},
 			{Text: token.Until.UTC().Format(time.RFC3339)}, {Text: who}, {Text: Dash(token.By)}})

@@ -25,7 +25,7 @@ var stepTitles = map[string]string{
 	plan.Download: "get k3s", plan.Fetch: "copy k3s", plan.Reclaim: "free its Node", plan.Begin: "note its role", plan.Cgroup: "turn the memory cgroup on", plan.Program: "install program and images",
 	plan.Units: "write units and settings", plan.Start: "start the server", plan.Candidate: "become a candidate", plan.Advertise: "restart the server",
 	plan.Join: "set the agent up", plan.Node: "wait for its Node", plan.Copy: "copy the cluster's data", plan.Spread: "place Traefik and CoreDNS", plan.Switchover: "take over",
-	plan.Finish: "tidy up", plan.Status: "check the cluster",
+	plan.Promote: "give a host the keys", plan.EndToken: "end the token of init", plan.Finish: "tidy up", plan.Status: "check the cluster",
 	plan.Resign: "stop being a candidate", plan.Uninstall: "remove k3s", plan.DeleteNode: "delete its Node", plan.Forget: "tidy up",
 	updateplan.Fetch: "download packages", updateplan.Install: "install packages", updateplan.Reboot: "restart", updateplan.Renew: "renew certificates", updateplan.Check: "check it",
 	poweroff.Copy: "copy applications and volumes", poweroff.Stop: "stop the control plane", poweroff.Prove: "compare the replica", poweroff.Off: "power off",

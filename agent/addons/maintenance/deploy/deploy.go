@@ -63,7 +63,7 @@ func (p *Planner) look(ctx context.Context) (c plan.Cluster, err error) {
 		c.Master = v.Holder
 	}
 	for _, m := range p.members(ctx) {
-		b := plan.Board{Node: m.Node, Standby: m.Tags[cluster.TagCandidate] != ""}
+		b := plan.Board{Node: m.Node, Standby: m.Tags[cluster.TagCandidate] != "", Member: !p.hasServerRights(m)}
 		switch {
 		case p.cluster.Port.Guest(m.Node) || m.Tags[cluster.TagRole] == string(api.RoleGuest):
 			b.Absent = "it is a guest, and gets no key of the cluster"
@@ -87,6 +87,12 @@ func (p *Planner) look(ctx context.Context) (c plan.Cluster, err error) {
 		c.Boards[i].Ahead = p.cluster.ClockAhead(c.Boards[i].Node)
 	}
 	return c, nil
+}
+
+// hasServerRights is also false for a host whose promotion was interrupted, so that the plan repeats it.
+func (p *Planner) hasServerRights(m gossip.Member) bool {
+	lacksCertificate := p.cluster.Identity.Restricted() && m.Node != p.cluster.Config.Node && m.Tags[cluster.TagServer] == ""
+	return p.cluster.IsServer(m.Node) && !lacksCertificate
 }
 
 // gossipLimit is how long gossip may take to bring a board that has just joined.

@@ -13,6 +13,7 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/events/audit"
@@ -22,10 +23,10 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// Register mounts the streams by which a step gets files and keys from another board. Guests may call none.
+// Register mounts the streams by which a step gets files and keys from another board.
 func (p *Planner) Register(mux *rpc.Mux) {
-	p.jobs.Offer(mux, api.PathDeployFile, p.giveFile)
-	p.jobs.Offer(mux, api.PathDeployKeys, p.giveKeys)
+	p.jobs.Offer(mux, api.PathDeployFile, rpc.MemberToServer, p.giveFile)
+	p.jobs.Offer(mux, api.PathDeployKeys, rpc.MemberToServer, p.giveKeys)
 }
 
 func (p *Planner) giveFile(ctx context.Context, out io.Writer, in jobs.Request) error {
@@ -33,6 +34,9 @@ func (p *Planner) giveFile(ctx context.Context, out io.Writer, in jobs.Request) 
 }
 
 func (p *Planner) giveKeys(ctx context.Context, out io.Writer, in jobs.Request) error {
+	if in.Rank < peer.Server && (in.Query.Get(api.ParamFor) != api.ForNode || !p.jobs.Involves(ctx, api.VerbDeploy, in.From)) {
+		return fmt.Errorf("%s is no server: it gets only the token of k3s's agents, and only while a server deploys k3s there", in.From)
+	}
 	keys, err := p.keys(ctx, in.Query.Get(api.ParamFor))
 	if err != nil {
 		return fmt.Errorf("get the keys of k3s from %s: %w", p.cluster.Config.Node, err)

@@ -140,6 +140,7 @@ func (r *Runner) call(ctx context.Context, node string, o step.Order) (out step.
 		if node, err = r.cluster.Master(ctx); err != nil {
 			return out, err
 		}
+		ctx = peer.FromServer(ctx)
 	}
 	if node == r.node {
 		return r.pass(ctx, r.node, o)

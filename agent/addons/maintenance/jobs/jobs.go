@@ -25,6 +25,7 @@ import (
 	"relevo.dev/relevo/agent/api/server"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
 	"relevo.dev/relevo/agent/events/audit"
 	"relevo.dev/relevo/agent/util/durable"
@@ -79,9 +80,9 @@ func (r *Runner) file() string { return filepath.Join(r.cluster.Config.DataDir, 
 
 // Register mounts the calls, and the question for the newest job.
 func (r *Runner) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathStep, r.handleStep)
-	rpc.HandleGuests(mux, PathOwn, func(context.Context, string, cluster.Empty) (led, error) { return r.own(), nil })
-	rpc.Handle(mux, PathStop, r.handleStop)
+	rpc.Handle(mux, PathStep, rpc.Servers, r.handleStep)
+	rpc.Handle(mux, PathOwn, rpc.Anybody, func(context.Context, string, cluster.Empty) (led, error) { return r.own(), nil })
+	rpc.Handle(mux, PathStop, rpc.AmongServers, r.handleStop)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathJob, func(ctx context.Context) (api.Jobs, error) { return r.look(ctx).Jobs, nil }))
 }
 
@@ -119,10 +120,13 @@ func (r *Runner) look(ctx context.Context) view {
 	var mu sync.Mutex
 	v := view{Job: r.own().Job}
 	r.cluster.ForEachLivePeer(func(node string) {
-		var l led
-		err := r.cluster.Port.PostJSON(ctx, node, PathOwn, cluster.Empty{}, &l)
-		if r.cluster.Port.Guest(node) {
+		if !r.cluster.IsServer(node) {
 			return // it leads none
+		}
+		var l led
+		err := r.cluster.Port.PostJSON(peer.FromServer(ctx), node, PathOwn, cluster.Empty{}, &l)
+		if errors.Is(err, peer.ErrNoServer) {
+			return
 		}
 		sanitize.All(&l, MaxSteps)
 		mu.Lock()
@@ -166,6 +170,12 @@ func (r *Runner) Newest(ctx context.Context) *api.Job { return r.look(ctx).Job }
 // Running reports whether any host that responds leads a running job.
 func (r *Runner) Running(ctx context.Context) bool { return busy(r.Newest(ctx)) != nil }
 
+// Involves reports whether a server leads a job of this verb that has a step on node.
+func (r *Runner) Involves(ctx context.Context, verb api.Verb, node string) bool {
+	j := r.Newest(ctx)
+	return busy(j) != nil && j.Verb == verb && slices.ContainsFunc(j.Steps, func(s api.JobStep) bool { return s.Node == node })
+}
+
 // WatchSteps returns a channel that delivers when a step that changes this host is running, or has run. Call it before the
 // agent runs.
 func (r *Runner) WatchSteps() <-chan struct{} {
@@ -177,10 +187,10 @@ func (r *Runner) WatchSteps() <-chan struct{} {
 // Leads reports whether this board leads a job that runs.
 func (r *Runner) Leads() bool { return busy(r.own().Job) != nil }
 
-// MayLead returns an error while a job runs, and on a guest.
+// MayLead returns an error while a job runs, and on a host that is no server.
 func (r *Runner) MayLead(ctx context.Context) error {
-	if r.cluster.Identity.Guest() {
-		return fmt.Errorf("%s is a guest in this cluster, and decides nothing: type this on a member that is no guest", r.node)
+	if err := r.cluster.RequireServer(); err != nil {
+		return err
 	}
 	return busy(r.Newest(ctx))
 }

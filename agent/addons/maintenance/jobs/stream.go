@@ -15,15 +15,16 @@ import (
 // Request is what a step on the member From asks for. Its Body may go on while it is answered.
 type Request struct {
 	From  string
+	Rank  peer.Rank
 	Query url.Values
 	Body  io.Reader
 }
 
 // Offer mounts a stream by which a step gets something from another board: from that in [api.ParamNode], or else from
-// the master. Root asks its own agent, which passes the stream on. Guests may not call it.
-func (r *Runner) Offer(mux *rpc.Mux, path string, give func(ctx context.Context, out io.Writer, in Request) error) {
+// the master. Root asks its own agent, which passes the stream on.
+func (r *Runner) Offer(mux *rpc.Mux, path string, rights rpc.Rights, give func(ctx context.Context, out io.Writer, in Request) error) {
 	mux.Stream(path, r.passOn)
-	mux.Serve(path, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+	mux.Serve(path, rights, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		bothWays(w)
 		ctx, cancel := server.LiftLimits(req.Context(), w)
 		defer cancel()
@@ -31,7 +32,9 @@ func (r *Runner) Offer(mux *rpc.Mux, path string, give func(ctx context.Context,
 			server.Refuse(w, err)
 			return
 		}
-		_ = server.Stream(w, func(out io.Writer) error { return give(ctx, out, Request{peer.NodeOf(req), req.URL.Query(), req.Body}) })
+		_ = server.Stream(w, func(out io.Writer) error {
+			return give(ctx, out, Request{peer.NodeOf(req), r.cluster.Port.CallerRank(ctx), req.URL.Query(), req.Body})
+		})
 	}))
 }
 

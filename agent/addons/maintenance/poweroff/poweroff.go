@@ -67,8 +67,8 @@ func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner, m *mastership.S
 
 // Register mounts the calls.
 func (c *Coordinator) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathAnnounce, c.handleAnnounce)
-	rpc.Handle(mux, PathStop, c.handleStop)
+	rpc.Handle(mux, PathAnnounce, rpc.Servers, c.handleAnnounce)
+	rpc.Handle(mux, PathStop, rpc.AmongServers, c.handleStop)
 }
 
 // Orders lists the request. The host that receives it leads.
@@ -168,9 +168,6 @@ func result(note string, err error) api.StepProgress {
 }
 
 func (c *Coordinator) order(ctx context.Context, req api.Order, res api.Done) (api.Done, error) {
-	if c.cluster.Identity.Guest() {
-		return res, errors.New("a guest cannot power the cluster off: run the command on another member")
-	}
 	s := c.observe(ctx)
 	if req.DryRun {
 		c.askInhibitors(ctx, s.members)

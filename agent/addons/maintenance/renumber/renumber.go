@@ -49,8 +49,8 @@ func New(c *cluster.Directory, h *host.Host, j *jobs.Runner, s *switchover.Switc
 
 // Register mounts the call, and the stream of the step [plan.Restart].
 func (p *Planner) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathState, p.handleState)
-	p.jobs.Offer(mux, api.PathVIPPark, p.park)
+	rpc.Handle(mux, PathState, rpc.Servers, p.handleState)
+	p.jobs.Offer(mux, api.PathVIPPark, rpc.Members, p.park)
 }
 
 // Orders lists the request. The host that receives it leads.
@@ -157,7 +157,7 @@ func (p *Planner) Run(ctx context.Context) error {
 	retry := wait.Backoff{First: pollInterval, Longest: 2 * time.Minute}
 	for ctx.Err() == nil {
 		m, _ := ReadMarker(p.cluster.Config.DataDir) // the command reports this error
-		if !m.Next.Address.IsValid() || m.Next == started {
+		if !m.Next.Address.IsValid() || m.Next == started || p.cluster.RequireServer() != nil {
 			wait.On(ctx, p.stepSeen)
 			continue
 		}

@@ -29,7 +29,9 @@ const PathIngress = "/v1/spread/ingress"
 const minCandidates = 3
 
 // Register mounts the master's call.
-func (k *Keeper) Register(mux *rpc.Mux) { rpc.Handle(mux, PathIngress, k.handleIngress) }
+func (k *Keeper) Register(mux *rpc.Mux) {
+	rpc.Handle(mux, PathIngress, rpc.AmongServers, k.handleIngress)
+}
 
 func (k *Keeper) handleIngress(_ context.Context, from string, serves bool) (cluster.Empty, error) {
 	if from != k.cluster.Quorum.State().Holder {

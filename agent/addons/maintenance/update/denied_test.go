@@ -24,7 +24,7 @@ func TestDeniedUncordonFailsOnlyForTheGuard(t *testing.T) {
 	p := &Planner{cluster: cluster.New(cfg, "", nil, slog.New(slog.DiscardHandler))}
 	p.cluster.SetPhase(lease.Master, 1)
 	uncordon := func(query url.Values) error {
-		return p.serveNode(t.Context(), io.Discard, jobs.Request{Query: query, Body: strings.NewReader(`{"name": "n2", "uncordon": true}`)})
+		return p.serveNode(t.Context(), io.Discard, jobs.Request{From: "n2", Query: query, Body: strings.NewReader(`{"name": "n2", "uncordon": true}`)})
 	}
 	if err := uncordon(nil); err != nil {
 		t.Errorf("a step gets %v", err)

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/url"
 	"os"
+	"slices"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -18,7 +19,10 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage"
 	storageplan "relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/rpc"
+	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/wait"
@@ -28,7 +32,9 @@ import (
 const paramRetried = "retried"
 
 // Register mounts the stream by which a host asks the master to drain its Node.
-func (p *Planner) Register(mux *rpc.Mux) { p.jobs.Offer(mux, api.PathUpdateNode, p.serveNode) }
+func (p *Planner) Register(mux *rpc.Mux) {
+	p.jobs.Offer(mux, api.PathUpdateNode, rpc.MemberToServer, p.serveNode)
+}
 
 func (p *Planner) serveNode(ctx context.Context, out io.Writer, in jobs.Request) error {
 	var req api.NodeRequest
@@ -46,6 +52,15 @@ func (p *Planner) serveNode(ctx context.Context, out io.Writer, in jobs.Request)
 		return err
 	}
 	defer client.Close()
+	if in.Rank < peer.Server && req.Name != in.From {
+		nodes, err := client.NodeList(ctx)
+		if err != nil && !kube.IsForbidden(err) {
+			return err
+		}
+		if !mayBeOwnNode(in.From, req.Name, p.cluster.KnownMembers(), nodes) {
+			return fmt.Errorf("%s is no server, and the Node %s is not its own", in.From, req.Name)
+		}
+	}
 	state, err := maintainNode(ctx, client, req)
 	if err == nil && req.Evacuate != "" && state.Boot != "" {
 		controller := p.storage.Controller()
@@ -59,6 +74,15 @@ func (p *Planner) serveNode(ctx context.Context, out io.Writer, in jobs.Request)
 		return err
 	}
 	return json.NewEncoder(out).Encode(state)
+}
+
+// mayBeOwnNode reports whether a Node can be that of the host from: it is no other host's, and from has no other. A host
+// that could drain other Nodes could have their pods, with their Secrets, sent to itself.
+func mayBeOwnNode(from, name string, hosts []gossip.Member, nodes []kube.Node) bool {
+	return !slices.ContainsFunc(hosts, func(host gossip.Member) bool {
+		own := pods.NodeOf(host, nil, nodes).Name
+		return own != "" && (host.Node == from) != (own == name)
+	})
 }
 
 // cordonGuard removes a cordon that has outlived its job: the step was killed, or the job was stopped or lost its

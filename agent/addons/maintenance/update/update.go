@@ -58,7 +58,7 @@ func (p *Planner) Orders() (out []api.Action) {
 func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time.Time) (api.Done, error) {
 	o.DryRun = o.DryRun || o.Verb == api.VerbUpdates
 	busy := p.jobs.MayLead(ctx)
-	if busy != nil && (o.Verb != api.VerbUpdates || p.cluster.Identity.Guest()) {
+	if busy != nil && o.Verb != api.VerbUpdates {
 		return d, busy
 	}
 	c, err := p.look(ctx, o.Verb == api.VerbUpdates || o.Verb == api.VerbUpdate)

@@ -27,6 +27,10 @@ func (p *Planner) Run(ctx context.Context) error {
 func (p *Planner) updateInWindows(ctx context.Context) {
 	p.inEachWindow(ctx, func(u config.Updates) config.Window { return u.Window }, func(begin, end time.Time) time.Duration {
 		rest := end.Sub(p.cluster.Now())
+		if err := p.cluster.RequireServer(); err != nil { // A server with the same window updates this host, too.
+			p.cluster.Log.Info("this host leads no update in its window", "why", err)
+			return rest
+		}
 		last := p.jobs.Newest(ctx)
 		if last != nil && last.Verb == api.VerbUpdate && !last.Started.Before(begin) && !isRenewal(last) {
 			return rest

@@ -124,7 +124,7 @@ func keyOf(p api.Problem) string {
 		return "kubelet/" + p.Values.Node
 	case isOneOf(p, api.CodeNeighbourVIP, api.CodeNeighbourName, api.CodeVIPDeferred, api.CodeVIPHalf): // whichever member sees it
 		p.Host = ""
-	case isOneOf(p, api.CodeVolumeUnprotected, api.CodeCAWaits, api.CodeVIPTwice, api.CodeFewVoters, api.CodeVotersAway, api.CodeMachineID, api.CodeAwaited):
+	case isOneOf(p, api.CodeVolumeUnprotected, api.CodeCAWaits, api.CodeKeyExposed, api.CodeVIPTwice, api.CodeFewVoters, api.CodeVotersAway, api.CodeMachineID, api.CodeAwaited):
 		p.Values = api.Values{} // it lists several claims or hosts, and has not ended when the list becomes shorter
 	case p.Code == api.CodeBoardSetup: // release 8 has stored it without the check's name
 		p.Values.Name = ""

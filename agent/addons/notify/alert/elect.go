@@ -5,7 +5,7 @@ type Member struct {
 	Node      string
 	Lost      bool
 	Unheard   bool // since the observing agent started
-	Eligible  bool // it takes part in notifications, and is no guest
+	Eligible  bool // it takes part in notifications, and may have the targets
 	Candidate bool
 	Starting  bool // its agent has run for less than [StartupTime]
 	Stopping  bool // its agent was stopped on purpose

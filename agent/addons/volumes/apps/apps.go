@@ -41,7 +41,7 @@ func New(directory *cluster.Directory, service *storage.Service, v *volumes.Serv
 // Register adds two handlers that list applications: the RPC that other agents send to the master, and the read-only
 // API route (a "question") for users.
 func (c *Catalogue) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, storage.PathApps, c.handleList)
+	rpc.Handle(mux, storage.PathApps, rpc.MemberToServer, c.handleList)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathApps, c.list))
 }
 

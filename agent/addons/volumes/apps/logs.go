@@ -39,7 +39,7 @@ type Logs struct {
 func NewLogs(c *cluster.Directory, a *audit.Auditor) *Logs { return &Logs{cluster: c, audit: a} }
 
 // Register adds the route on which the master returns an application's log.
-func (l *Logs) Register(mux *rpc.Mux) { rpc.Handle(mux, PathLog, l.handle) }
+func (l *Logs) Register(mux *rpc.Mux) { rpc.Handle(mux, PathLog, rpc.AmongServers, l.handle) }
 
 // Orders returns the action that shows an application's log.
 func (l *Logs) Orders() []api.Action {

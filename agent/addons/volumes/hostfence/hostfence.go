@@ -85,10 +85,10 @@ func (r renewals) PostJSON(ctx context.Context, node, _ string, in, out any) err
 
 // Register mounts the calls.
 func (s *Service) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathRenew, s.handleRenew)
-	rpc.Handle(mux, PathRecord, s.handleRecord)
-	rpc.Handle(mux, PathStatus, s.handleStatus)
-	rpc.Handle(mux, PathHold, s.handleHold)
+	rpc.Handle(mux, PathRenew, rpc.Members, s.handleRenew)
+	rpc.Handle(mux, PathRecord, rpc.Servers, s.handleRecord)
+	rpc.Handle(mux, PathStatus, rpc.Servers, s.handleStatus)
+	rpc.Handle(mux, PathHold, rpc.Servers, s.handleHold)
 }
 
 func (s *Service) handleRenew(ctx context.Context, from string, round lease.VolumeRound) (volumelease.RenewReply, error) {

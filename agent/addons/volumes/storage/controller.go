@@ -91,6 +91,7 @@ func (s *Service) runWhileMaster(ctx context.Context) {
 			}
 		}
 	})
+	wg.Go(func() { s.resealAfterRotation(ctx) })
 	// Block until this host stops being the master, or ctx ends.
 	for s.cluster.Phase() == lease.Master && wait.On(ctx, s.phase) {
 	}

@@ -28,6 +28,7 @@ type Hosts interface {
 	KnownMembers() []gossip.Member
 	IsVoter(name string) bool
 	IsGuest(name string) bool
+	Sealer
 	WasRemoved(name string) bool
 	ProbeTCP(ctx context.Context, addr string, limit time.Duration) error
 	ResolveLocal(ctx context.Context, label string) netip.Addr // by mDNS; the zero Addr = nobody has answered

@@ -104,7 +104,9 @@ func (c *Controller) recordKeepers(record *plan.Record) []string {
 func newestState(states map[string]hostRecord, baseline steps.Revision) steps.State {
 	latest := steps.State{Revision: baseline}
 	for _, saved := range states {
-		if saved.Revision.After(latest.Revision) {
+		// Of two with the same revision the longer has the Kubernetes objects.
+		isFuller := saved.Revision == latest.Revision && latest.Revision != baseline && len(saved.Content) > len(latest.Content)
+		if saved.Revision.After(latest.Revision) || isFuller {
 			latest = saved.State
 		}
 	}
@@ -125,7 +127,12 @@ func (c *Controller) loadHostRecords(ctx context.Context, record *plan.Record, h
 	results := askAll(ctx, c.Hosts, hosts, steps.Load, steps.Args{Name: record.Name})
 	for _, host := range hosts {
 		if states, ok := results[host]; ok {
-			known[host] = hostRecord{State: states[record.Name]}
+			state := states[record.Name]
+			if !c.Hosts.IsSealed(record.Name, state) {
+				state.Content = nil // Its revision still counts, since that host refuses a lower one.
+				state.Seal = steps.Seal{}
+			}
+			known[host] = hostRecord{State: state}
 		} else if ctx.Err() == nil {
 			known[host] = hostRecord{failedAt: time.Now()}
 		}
@@ -261,7 +268,6 @@ func (t *Task) ReleaseData(ctx context.Context) error {
 // survives a restore of the cluster. A host that fails causes no error: storeState notes the failure, and the host is
 // skipped for a while.
 func (t *Task) saveOnHosts(ctx context.Context) error {
-	revision := t.stored.stamp.Revision
 	hosts := slices.DeleteFunc(t.controller.recordKeepers(t.Record), t.skipsSaveOn)
 	if len(hosts) == 0 {
 		return nil
@@ -271,11 +277,28 @@ func (t *Task) saveOnHosts(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	content, err := SavedRecord{Record: *t.Record, Stamp: t.stored.stamp, Objects: objects}.encode()
+	// They have its passwords, which a host that only votes does not get.
+	saved := SavedRecord{Record: *t.Record, Stamp: t.stored.stamp}
+	votersOnly := slices.DeleteFunc(slices.Clone(hosts), func(host string) bool {
+		return objects == nil || t.Record.HasPlace(host) || t.Hosts.IsServer(host)
+	})
+	if err := t.storeRecord(ctx, votersOnly, saved); err != nil {
+		return err
+	}
+	saved.Objects = objects
+	return t.storeRecord(ctx, slices.DeleteFunc(hosts, func(host string) bool { return slices.Contains(votersOnly, host) }), saved)
+}
+
+// storeRecord writes a record to the disks of some hosts.
+func (t *Task) storeRecord(ctx context.Context, hosts []string, saved SavedRecord) error {
+	if len(hosts) == 0 {
+		return ctx.Err()
+	}
+	content, err := saved.encode()
 	if err != nil {
 		return err
 	}
-	t.storeState(ctx, hosts, steps.State{Revision: revision, Content: content})
+	t.storeState(ctx, hosts, steps.State{Revision: saved.Stamp.Revision, Content: content})
 	return ctx.Err()
 }
 
@@ -285,7 +308,12 @@ func (t *Task) skipsSaveOn(host string) bool {
 	revision := t.stored.stamp.Revision
 	saved := t.worker.hostRecords[host]
 	failedRecently := !saved.failedAt.IsZero()
-	if saved.Revision == revision || failedRecently {
+	switch {
+	case failedRecently:
+		return true
+	case saved.Seal.CA != t.Hosts.SealingCA(): // The CA was changed, or the cluster was restricted.
+		return false
+	case saved.Revision == revision:
 		return true
 	}
 	// Disruptive work, which is any operation but a copy, raises the revision at each step. To spare its disk, a voter
@@ -309,6 +337,10 @@ func (t *Task) Tombstone(ctx context.Context) {
 
 // storeState writes a state to the disks of some hosts, and notes for each whether that has succeeded.
 func (t *Task) storeState(ctx context.Context, hosts []string, state steps.State) {
+	var err error
+	if state.Seal, err = t.Hosts.Seal(t.Record.Name, state); err != nil {
+		t.Hosts.WarnOnce("a record is saved without a seal, and is written again when this host has the CA's key", err)
+	}
 	defer t.controller.takeStepTurn(ctx, t.Record)()
 	stored := askAll(ctx, t.Hosts, hosts, steps.Store, steps.Args{
 		Name:     t.Record.Name,

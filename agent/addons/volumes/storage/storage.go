@@ -1,5 +1,5 @@
 // Package storage keeps sets of directories that have one writer: it places, copies, moves and restores them, and brings
-// them back after the loss of a host. What writes to them is a [Workload]. Any member takes an order. The master plans
+// them back after the loss of a host. What writes to them is a [Workload]. Any server takes an order. The master plans
 // it, and carries it out: in Kubernetes by itself, and on the hosts by steps of their root units (package steps).
 //
 // Volume operations survive the loss of their coordinator: each workload's record, with the step that is next, is stored
@@ -18,12 +18,14 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"relevo.dev/relevo/agent/addons/maintenance/jobs"
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
@@ -99,12 +101,12 @@ func (s *Service) Controller() *Controller { return s.controller.Load() }
 
 // Register adds the handler for requests, and the streams for copies and backups, to the agent's routes.
 func (s *Service) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathOrder, s.handleOrder)
-	rpc.Handle(mux, PathShutdown, s.handleShutdown)
-	rpc.Handle(mux, PathDepartures, s.handleDepartures)
+	rpc.Handle(mux, PathOrder, rpc.MemberToServer, s.handleOrder)
+	rpc.Handle(mux, PathShutdown, rpc.MemberToServer, s.handleShutdown)
+	rpc.Handle(mux, PathDepartures, rpc.MemberToServer, s.handleDepartures)
 	// Steps on other hosts fetch this host's data through PathAppData. Listing the path in Uploads exempts it from the
 	// default limit on request bodies.
-	s.jobs.Offer(mux, api.PathAppData, proxyTransfer)
+	s.jobs.Offer(mux, api.PathAppData, rpc.Members, proxyTransfer)
 	mux.Port.Uploads = append(mux.Port.Uploads, api.PathAppData)
 	mux.Stream(api.PathAppBackup, s.sendBackup)
 	mux.Stream(api.PathAppUnpack, s.receiveBackup)
@@ -188,13 +190,28 @@ func (s *Service) handleOrder(ctx context.Context, from string, request Request)
 	case from == s.cluster.Config.Node:
 		return controller.Submit(ctx, request)
 	}
-	if err = s.cluster.RequireEnrolled(ctx, from); err == nil {
+	if err = s.cluster.RequireEnrolled(ctx, from); err == nil && s.cluster.Port.CallerRank(ctx) < peer.Server {
+		request, err = ownCopyRequest(from, request, controller.knownRecords())
+	}
+	if err == nil {
 		result, err = controller.Submit(ctx, request)
 	}
 	if !request.DryRun {
 		s.audit.RecordForwarded(from, sanitize.Line(request.By, 128), string(request.Verb), request.To, "", err)
 	}
 	return result, err
+}
+
+// ownCopyRequest returns all that a host which is no server may ask for: a copy of data that runs there, as before an
+// update of that host.
+func ownCopyRequest(from string, request Request, records []plan.Record) (Request, error) {
+	isOwn := func(record plan.Record) bool { return record.Name == request.To && record.Primary.Host == from }
+	if request.Verb != api.VerbAppCopy || !slices.ContainsFunc(records, isOwn) {
+		return request, fmt.Errorf("%s is no server, and may only have its own volumes copied: type that on the master", from)
+	}
+	order := api.Order{Verb: api.VerbAppCopy, To: request.To, By: request.By, DryRun: request.DryRun}
+	order.App = &api.AppSpec{}
+	return Request{Order: order}, nil
 }
 
 // offerLimit is how long the step that offers data may take to start.

@@ -110,12 +110,12 @@ func (p port) PostJSON(ctx context.Context, node, path string, in, out any) erro
 
 // Register adds the handlers of the holder and the voter to the agent's routes.
 func (s *Service) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathRenew, s.handleRenew)
-	rpc.Handle(mux, storage.PathLeaseWitness, s.voter.Witness)
-	rpc.Handle(mux, storage.PathLeasePods, s.handlePods)
-	rpc.Handle(mux, storage.PathLeaseSurrender, s.handleSurrender)
-	rpc.Handle(mux, PathPause, s.handlePause)
-	rpc.Handle(mux, PathRelax, s.handleRelax)
+	rpc.Handle(mux, PathRenew, rpc.Members, s.handleRenew)
+	rpc.Handle(mux, storage.PathLeaseWitness, rpc.Servers, s.voter.Witness)
+	rpc.Handle(mux, storage.PathLeasePods, rpc.Servers, s.handlePods)
+	rpc.Handle(mux, storage.PathLeaseSurrender, rpc.Servers, s.handleSurrender)
+	rpc.Handle(mux, PathPause, rpc.Servers, s.handlePause)
+	rpc.Handle(mux, PathRelax, rpc.Members, s.handleRelax)
 }
 
 // handleRenew answers an enrolled host's request to renew its leases, and tells it whether to lift its fences.

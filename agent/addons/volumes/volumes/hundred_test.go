@@ -138,6 +138,10 @@ func (*quietCluster) Now() time.Time                                       { ret
 func (*quietCluster) Alive(string) bool                                    { return true }
 func (*quietCluster) IsVoter(string) bool                                  { return true }
 func (*quietCluster) IsCandidate(string) bool                              { return true }
+func (*quietCluster) IsServer(string) bool                                 { return true }
+func (*quietCluster) SealingCA() string                                    { return "" }
+func (*quietCluster) IsSealed(string, steps.State) bool                    { return true }
+func (*quietCluster) Seal(string, steps.State) (steps.Seal, error)         { return steps.Seal{}, nil }
 func (*quietCluster) IsGuest(string) bool                                  { return false }
 func (*quietCluster) WasRemoved(string) bool                               { return false }
 func (*quietCluster) WarnOnce(string, error)                               {}

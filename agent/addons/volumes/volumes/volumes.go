@@ -30,7 +30,7 @@ func New(c *cluster.Directory, k *storage.Service) *Service { return &Service{cl
 // Register adds two handlers that list volumes: the RPC that other agents send to the master, and the read-only API
 // route (a "question") for users, which also reports hosts and sizes.
 func (s *Service) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, storage.PathVolumes, s.handleList)
+	rpc.Handle(mux, storage.PathVolumes, rpc.MemberToServer, s.handleList)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathVolumes, func(ctx context.Context) (api.Volumes, error) {
 		const locate = true
 		return s.List(ctx, locate)

@@ -96,9 +96,9 @@ func New(directory *cluster.Directory, store *storage.Service, claims *volumes.S
 
 // Register mounts the calls of members, and the list for people.
 func (s *Service) Register(mux *rpc.Mux) {
-	rpc.Handle(mux, PathList, s.handleList)
-	rpc.Handle(mux, PathSummary, s.handleSummary)
-	rpc.Handle(mux, PathMoves, s.handleMoves)
+	rpc.Handle(mux, PathList, rpc.MemberToServer, s.handleList)
+	rpc.Handle(mux, PathSummary, rpc.MemberToServer, s.handleSummary)
+	rpc.Handle(mux, PathMoves, rpc.MemberToServer, s.handleMoves)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathWorkloads, s.List))
 }
 

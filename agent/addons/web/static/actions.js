@@ -141,8 +141,9 @@ function qrCode(rows) {
 }
 
 function invite(title) {
-  present(title, [h('p', t('about.invite')), h('label.row', h('input', {type: 'checkbox', name: 'guest'}), t('invite.guest'))], ({guest}) =>
-    order(title, {verb: 'token-create', token: {guest: Boolean(guest)}}, async ({token}) =>
+  const ranks = ['server', 'guest'].map(name => h('label.row', h('input', {type: 'checkbox', name}), t(`invite.${name}`)));
+  present(title, [h('p', t('about.invite')), ranks], ({guest, server}) =>
+    order(title, {verb: 'token-create', token: {guest: Boolean(guest), server: Boolean(server)}}, async ({token}) =>
       present(title, [h('p', t('invite.type')), copyable(`sudo relevo join ${token}`), await ask('qr', token).then(qrCode, () => null)])));
 }
 

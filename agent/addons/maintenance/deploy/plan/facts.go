@@ -21,6 +21,7 @@ const (
 const (
 	Download   = "download"
 	Fetch      = "fetch"
+	Promote    = "promote" // makes a member a server
 	Reclaim    = "reclaim" // deletes the Node of the board that this one replaces
 	Begin      = "begin"
 	Cgroup     = "cgroup"
@@ -35,6 +36,7 @@ const (
 	Switchover = "switchover"
 	Spread     = "dns"
 	Finish     = "finish"
+	EndToken   = "end-token" // revokes the tokens of `relevo init`
 	Status     = "status"
 
 	Resign     = "resign"
@@ -64,6 +66,8 @@ type Args struct {
 	First bool `json:"first,omitempty"`
 	// DrainFirst makes Resign drain the Node.
 	DrainFirst bool `json:"drain,omitempty"`
+	// Promoted is the member that Promote makes a server.
+	Promoted string `json:"promoted,omitempty"`
 	// NoSpread makes Spread turn it off.
 	NoSpread bool `json:"no_spread,omitempty"`
 	// The networks for the first server, where k3s's defaults do not fit.
@@ -148,6 +152,8 @@ type APIFacts struct {
 	Nodes      []string     `json:"nodes"`
 	Advertised []netip.Addr `json:"advertised"` // to agents and pods
 	Spread     SpreadFacts  `json:"spread"`
+	// SharesToken means that k3s has no token for agents, so they get the server's.
+	SharesToken bool `json:"shares_token,omitempty"`
 }
 
 // Ports lists those that k3s needs, and two that its Traefik takes from whoever has them.
@@ -168,7 +174,9 @@ type Board struct {
 	Silent bool
 	// Standby tells that it gossips that it is a candidate.
 	Standby bool
-	Ahead   time.Duration // its clock, of the cluster's
+	// Member means that it is no server. Its facts are then only its own word.
+	Member bool
+	Ahead  time.Duration // its clock, of the cluster's
 	Facts
 }
 

@@ -69,6 +69,8 @@ func dropIn(key, value string) func(*Board) {
 	return func(b *Board) { b.DropIns = []api.Setting{{Key: key, Value: value, File: "a.yaml", Line: 2}} }
 }
 
+func member(b *Board) { b.Member = true }
+
 func half(b *Board) { b.Marker.Whole = false }
 
 func clusterOf(boards ...Board) Cluster {
@@ -182,6 +184,10 @@ func TestRoles(t *testing.T) {
 		"a drop-in with the address":     {boards: joins(dropIn("candidate.vip.address", vip.String())), roles: all},
 		"a drop-in without an address":   {boards: joins(dropIn("candidate.vip", "false")), says: "needs the virtual IP"},
 		"a drop-in with another Node":    {boards: joins(dropIn("kubernetes.node", "other")), says: "the name of its Node, pi3"},
+		"a member of the first one":      {boards: third(member), roles: all, says: "it becomes a server"},
+		"a member of a later one":        {boards: joins(member, mb(7800)), roles: worker3, says: "--standby pi3 makes it one"},
+		"a member that claims a role":    {boards: joins(member, standby, half), roles: worker3},
+		"a member that is named":         {boards: joins(member), spec: api.DeploySpec{Standbys: []string{"pi3"}}, roles: all, says: "it becomes a server"},
 		"no upgrade":                     {boards: joins(), spec: api.DeploySpec{Version: "1.37.0"}, says: "upgrades nothing"},
 		"another address":                {boards: joins(), spec: api.DeploySpec{VIP: "192.168.1.9"}, says: "leave --vip out"},
 	} {
@@ -206,13 +212,13 @@ func TestSteps(t *testing.T) {
 		want   string
 	}{
 		"bare boards": {[]Board{pi(1, cgroup), pi(2, cgroup), pi(3, zero)}, "pi1:download | pi2:fetch | pi1:begin pi2:begin | pi2:cgroup | pi1:cgroup | pi1:program pi2:program | " +
-			"pi1:units,start,candidate,join | pi2:units,join | pi1:node pi2:node | pi2:candidate | pi2:copy | pi1:dns | pi2:switchover | pi1:switchover | pi1:finish pi2:finish | pi1:status"},
+			"pi1:units,start,candidate,join | pi2:units,join | pi1:node pi2:node | pi2:candidate | pi2:copy | pi1:dns | pi2:switchover | pi1:switchover | pi1:finish pi2:finish | pi1:end-token | pi1:status"},
 		"a cluster that is there": {[]Board{pi(1, server, adopted), pi(2, agent)}, "pi1:begin pi2:begin | pi1:program pi2:program | pi1:candidate,units,advertise,join | pi2:units,join | " +
-			"pi1:node pi2:node | pi2:candidate | pi2:copy | pi1:dns | pi2:switchover | pi1:switchover | pi1:finish pi2:finish | pi1:status"},
-		"a new worker": {[]Board{pi(1, master), pi(2, standby), pi(3, mb(430))}, "pi1:download | pi3:fetch | pi3:begin | pi3:program | pi3:units,join | pi3:node | pi3:finish pi1:finish | pi1:status"},
+			"pi1:node pi2:node | pi2:candidate | pi2:copy | pi1:dns | pi2:switchover | pi1:switchover | pi1:finish pi2:finish | pi1:end-token | pi1:status"},
+		"a new worker": {[]Board{pi(1, master), pi(2, standby), pi(3, mb(430))}, "pi1:download | pi3:fetch | pi3:begin | pi3:program | pi3:units,join | pi3:node | pi3:finish pi1:finish | pi1:end-token | pi1:status"},
 		"whole":        {[]Board{pi(1, master), pi(2, standby), pi(3, standby), pi(4, worker)}, ""},
 		"all is there, and was not proven": {[]Board{pi(1, master), pi(2, standby, half)},
-			"pi2:begin | pi2:program | pi2:units,join | pi2:node | pi2:candidate | pi2:copy | pi2:switchover | pi1:switchover | pi2:finish | pi1:status"},
+			"pi2:begin | pi2:program | pi2:units,join | pi2:node | pi2:candidate | pi2:copy | pi2:switchover | pi1:switchover | pi2:finish | pi1:end-token | pi1:status"},
 	} {
 		if _, got, _ := tell(complete(Cast(clusterOf(c.boards...), api.DeploySpec{}))); got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", name, got, c.want)
@@ -270,7 +276,7 @@ func TestNoHarm(t *testing.T) {
 		m := c.board(j.Boards[0].Node)
 		for _, s := range j.Steps {
 			b := c.board(s.Node)
-			harmless := slices.Contains([]string{Download, Begin, Finish}, s.Name)
+			harmless := slices.Contains([]string{Download, Begin, Finish, EndToken}, s.Name)
 			foreign := b.Other != "" || b.Absent != "" || b != m && !b.Candidate && (b.Server || b.CA != "" && b.CA != m.CA)
 			second := s.Name == Start && !b.Candidate && slices.ContainsFunc(boards, func(o Board) bool { return o.Candidate || o.Silent })
 			if foreign && !harmless || second {

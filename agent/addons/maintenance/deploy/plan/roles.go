@@ -88,6 +88,15 @@ func (d *Draft) asked(b *Board, r api.Role) bool {
 	return d.roles[b.Node] != nil && d.roles[b.Node].Role == r
 }
 
+// mayPromote reports whether a board is a server, or may become one. The first deployment chooses among all hosts, which
+// the owner has just let in. Later a host must be named, or it could make itself a server by what it tells of itself.
+func (d *Draft) mayPromote(b *Board) bool {
+	deployed := slices.ContainsFunc(d.Boards, func(o Board) bool { return !o.Member && o.Marker != nil && o.Marker.Whole })
+	r := d.roles[b.Node]
+	named := r != nil && r.chosen && (r.Role == api.RoleMaster || r.Role == api.RoleStandby)
+	return !b.Member || !deployed || named
+}
+
 func (b *Board) halfMaster() bool { return b.Marker.Half() && b.Marker.Role == api.RoleMaster }
 
 // pinned reports whether a person has said in an earlier run that a board runs no server.
@@ -116,6 +125,8 @@ func (d *Draft) findMaster() {
 		d.refuse("%s has no virtual IP, so agents would not find the next master: set candidate.vip "+api.InConfig, m.Node)
 	case !m.Server && !m.Candidate && m.foreign(nil, netip.Addr{}) != "":
 		d.refuse("%s cannot be the master: %s", m.Node, m.foreign(nil, netip.Addr{}))
+	case !d.mayPromote(m):
+		d.refuse("%s would be the master, which has all keys of the cluster: confirm that with --master %[1]s", m.Node)
 	case len(asked) > 0 && asked[0] != m:
 		d.refuse("%s is the master already: leave --master out; `sudo relevo switchover %s` moves it afterwards", m.Node, asked[0].Node)
 	case d.roles[m.Node] != nil && !d.asked(m, api.RoleMaster) && (d.Master == "" || !d.asked(m, api.RoleStandby)):
@@ -257,7 +268,8 @@ func (d *Draft) castOthers() {
 // cast returns the role of a board as far as it does not depend on the others. A worker without a reason could be a standby.
 func (d *Draft) cast(b *Board) *role {
 	r := d.roles[b.Node]
-	if b.Candidate && b.Other == "" && b.noNode() == "" || b.Standby && b.Absent != "" {
+	isCandidate := b.Candidate && b.Other == "" && b.noNode() == "" && d.mayPromote(b)
+	if isCandidate || (b.Standby && b.Absent != "") {
 		if r != nil && r.Role != api.RoleStandby {
 			d.refuse("%s is a standby, and this command takes nothing away: `sudo relevo deploy undo %[1]s` does", b.Node)
 		}
@@ -267,10 +279,12 @@ func (d *Draft) cast(b *Board) *role {
 	switch m := b.Marker; {
 	case r == nil && noK3s == "" && b.pinned():
 		r = &role{Role: m.Role, why: "as asked in an earlier run", chosen: true}
-	case r == nil && m.Half() && noK3s+noServer == "" && m.Role == api.RoleStandby:
+	case r == nil && m.Half() && noK3s+noServer == "" && m.Role == api.RoleStandby && d.mayPromote(b):
 		r = &role{Role: m.Role, why: "an earlier run has begun with it", chosen: m.Chosen}
 	case r == nil && noK3s != "":
 		r = &role{Role: api.RoleVoter, why: noK3s, apart: true}
+	case r == nil && noServer == "" && !d.mayPromote(b):
+		r = &role{Role: api.RoleWorker, why: "a standby has all keys of the cluster: --standby " + b.Node + " makes it one"}
 	case r == nil:
 		r = &role{Role: api.RoleWorker, why: noServer}
 	case r.Role == api.RoleVoter && noK3s == "" && !b.bare():

@@ -44,6 +44,8 @@ func (d *Draft) runsK3s(b *Board) bool {
 
 func (d *Draft) serves(b *Board) bool { return d.runsK3s(b) && !d.asked(b, api.RoleWorker) }
 
+func (d *Draft) needsPromotion(b *Board) bool { return b.Member && d.serves(b) }
+
 func (d *Draft) lacksProgram(b *Board) bool { return d.runsK3s(b) && b.Version == "" }
 
 func (d *Draft) arches() (out []release.Arch) {
@@ -134,6 +136,10 @@ func (d *Draft) addSteps(j *jobs.Builder, vip netip.Prefix) {
 		j.Add(d.Here, Args{Version: j.Version, Source: d.spec.K3sSource, Arches: arches}, Download)
 	}
 	each(changed, func(b *Board) []string { return when(d.lacksProgram(b) && b.Node != d.Here, Fetch) })
+	j.Next()
+	for _, b := range d.where(d.needsPromotion) {
+		j.Add(d.Here, Args{Promoted: b.Node}, Promote)
+	}
 	each(others, func(b *Board) []string { return when(d.replaces(b), Reclaim) })
 	for _, b := range others {
 		if d.replaces(b) {
@@ -163,6 +169,8 @@ func (d *Draft) addSteps(j *jobs.Builder, vip netip.Prefix) {
 		j.Add(d.Here, Args{}, Finish) // its store
 	}
 	if j.Next(); len(j.Steps) > 0 {
+		j.Add(d.Here, Args{}, EndToken)
+		j.Next()
 		j.Add(m.Node, Args{}, Status)
 	}
 }
@@ -190,6 +198,12 @@ func (d *Draft) describe(j *jobs.Builder, files Release) {
 			if d.lacks(b) && b != d.master && len(b.Settings) > 0 {
 				out.Warnings = append(out.Warnings, "its config.yaml has "+strings.Join(b.Settings, ", ")+", and only the master's settings count for the cluster: a worker drops them, and a standby with other values is not ready")
 			}
+			if d.needsPromotion(b) {
+				out.Warnings = append(out.Warnings, "it becomes a server: it gets all keys of the cluster, and root there is an admin")
+			}
+			if role == api.RoleWorker && b.Member && has(b.Node, Join) && d.master.API != nil && d.master.API.SharesToken {
+				out.Warnings = append(out.Warnings, "it gets k3s's server token, which makes root there an admin of Kubernetes, since this k3s has no agent-token: docs/security.md tells how to set one")
+			}
 			if has(b.Node, Advertise) {
 				out.Warnings = append(out.Warnings, "its k3s restarts for the virtual IP: the API is away for those seconds, and pods go on")
 			}
@@ -208,7 +222,7 @@ func (d *Draft) describe(j *jobs.Builder, files Release) {
 	for _, n := range []clusterNetwork{d.pods, d.services} {
 		warn(n.replaces != "", "the %s is %s, because %s", n.name, n.prefix, n.replaces)
 	}
-	warn(standbys == 0, "no host can be a standby, so the loss of %s ends the cluster: join one with 1 GB of memory or more, and run this again", d.master.Node)
+	warn(standbys == 0, "no host can be a standby, so the loss of %s ends the cluster: join one with 1 GB of memory or more, and run this again with --standby HOST", d.master.Node)
 	warn(standbys > 0 && len(d.Boards) < 3, "an automatic failover needs three hosts, of which one may be a Pi Zero, or a tiebreaker: `relevo status` shows how to set one")
 	warn(len(files.NoImages) > 0, "%s has no images for %s: those hosts pull them from the internet", files.From, strings.Trim(fmt.Sprint(files.NoImages), "[]"))
 	warn(has("", Switchover) && d.master.Server && !d.master.Marker.Half(), "the test at the end moves the master there and back, and the API is away for some seconds each time: --no-switchover leaves it out")

@@ -16,6 +16,8 @@ func (a Args) Validate() error {
 	const plain = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789/._-"
 	dir := a.DataDir
 	switch {
+	case a.Promoted != "" && len(validation.IsDNS1123Label(a.Promoted)) > 0:
+		return fmt.Errorf("invalid host name %.70q", a.Promoted)
 	case a.Name != "" && len(validation.IsDNS1123Subdomain(a.Name)) > 0:
 		return fmt.Errorf("invalid Node name %.70q", a.Name)
 	case dir != "" && (!filepath.IsAbs(dir) || filepath.Clean(dir) != dir || dir == "/" || strings.Trim(dir, plain) != ""):

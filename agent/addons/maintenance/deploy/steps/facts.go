@@ -276,7 +276,7 @@ func queryAPI(ctx context.Context, dataDir string, port int) (*plan.APIFacts, er
 		return nil, err
 	}
 	defer c.Close()
-	var f plan.APIFacts
+	f := plan.APIFacts{SharesToken: storedAgentToken(dataDir) == ""}
 	nodes, err := c.NodeList(ctx)
 	if err != nil {
 		return nil, err

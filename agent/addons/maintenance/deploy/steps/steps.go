@@ -33,6 +33,7 @@ func List(open step.Opener) map[string]step.Step {
 
 		plan.Download:   change(step.Transfer, (*task).download),
 		plan.Fetch:      change(step.Transfer, (*task).fetch),
+		plan.Promote:    change(step.Quick, (*task).promote),
 		plan.Reclaim:    change(step.Quick, (*task).reclaimNode),
 		plan.Begin:      change(step.Quick, (*task).begin),
 		plan.Cgroup:     change(step.Slow, (*task).enableMemoryCgroup),
@@ -47,6 +48,7 @@ func List(open step.Opener) map[string]step.Step {
 		plan.Spread:     change(2*step.Quick, (*task).chooseSpread),
 		plan.Switchover: change(step.Slow, (*task).takeOver),
 		plan.Finish:     change(step.Quick, (*task).finish),
+		plan.EndToken:   change(step.Quick, (*task).endSetupTokens),
 		plan.Status:     verify(step.Quick, (*task).awaitStatus),
 
 		plan.Resign:     change(step.Slow, (*task).resign),

@@ -82,7 +82,7 @@ func (t *task) writeUnits(ctx context.Context) error {
 		}
 	}
 	if found.Server == nil && t.runsServer() {
-		if err := t.writeUnit(ctx, serverName, k3s.Server, dataDir, found, map[string]string{"K3S_AGENT_TOKEN": master.AgentToken}); err != nil {
+		if err := t.writeUnit(ctx, serverName, k3s.Server, dataDir, found, map[string]string{"K3S_AGENT_TOKEN": t.agentToken(dataDir, master)}); err != nil {
 			return err
 		}
 	}

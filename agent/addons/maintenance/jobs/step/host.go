@@ -34,6 +34,7 @@ const (
 type Agent interface {
 	Status(ctx context.Context) (api.Status, error)
 	Members(ctx context.Context) (api.Members, error)
+	Tokens(ctx context.Context) (api.Tokens, error)
 	Apps(ctx context.Context) (api.Apps, error)
 	K3sKeys(ctx context.Context, purpose string) (api.K3sKeys, error)
 	Do(ctx context.Context, o api.Order) (api.Done, error)

@@ -1,8 +1,11 @@
 package simulation
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"hash/crc32"
 	"net/netip"
 	"time"
 
@@ -22,6 +25,19 @@ func (*world) IsVoter(name string) bool                        { return name != 
 func (*world) IsGuest(string) bool                             { return false }
 func (w *world) WasRemoved(name string) bool                   { return w.machine(name).state == left }
 func (*world) ResolveLocal(context.Context, string) netip.Addr { return netip.Addr{} }
+
+// n3 and n4 are members.
+func (*world) IsServer(name string) bool { return name < "n3" }
+func (w *world) SealingCA() string       { return "the CA" }
+
+func (w *world) Seal(name string, state steps.State) (steps.Seal, error) {
+	return steps.Seal{CA: w.SealingCA(), Signature: fmt.Appendf(nil, "%s %v %x", name, state.Revision, crc32.ChecksumIEEE(state.Content))}, nil
+}
+
+func (w *world) IsSealed(name string, state steps.State) bool {
+	want, _ := w.Seal(name, state)
+	return bytes.Equal(state.Seal.Signature, want.Signature)
+}
 
 func (*world) ProbeTCP(context.Context, string, time.Duration) error { return nil }
 func (*world) WarnOnce(string, error)                                {}

@@ -1,6 +1,10 @@
 package simulation
 
 import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"errors"
 	"maps"
 	"os"
 	"slices"
@@ -8,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/addons/volumes/storage/steps"
 	"relevo.dev/relevo/agent/api"
 )
@@ -66,6 +72,31 @@ func TestClusterRestoreLeavesApplicationsAsTheyAre(t *testing.T) {
 		o.write()
 		o.restoreCluster(0) // from before the install
 		o.runs(2, "n2")
+	})
+}
+
+// TestMemberForgesRecord: n3 has only the copy, and saves a newer record in which the application runs there.
+func TestMemberForgesRecord(t *testing.T) {
+	scenario(t, func(o *operator) {
+		o.backUp()
+		root := o.machine("n3").root
+		state := steps.ReadState(root, appName)
+		state.Revision.Epoch += 10
+		forged := storage.SavedRecord{Record: o.record(), Stamp: plan.Stamp{Revision: state.Revision}}
+		forged.Record.Primary, forged.Record.CopyTarget = forged.Record.CopyTarget, forged.Record.Primary
+		var content bytes.Buffer
+		packed := gzip.NewWriter(&content)
+		err := errors.Join(json.NewEncoder(packed).Encode(forged), packed.Close())
+		state.Content = content.Bytes()
+		text, _ := json.Marshal(state)
+		if err := errors.Join(err, os.WriteFile(steps.StatePath(root, appName), text, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if read, _ := storage.ReadRecord(root, appName); read == nil || read.Primary.Host != "n3" {
+			t.Fatal("the forged record is invalid: this proves nothing")
+		}
+		o.restoreCluster(1)
+		o.runs(1, "n2")
 	})
 }
 

@@ -52,6 +52,16 @@ type State struct {
 	Revision Revision `json:"revision,omitzero"`
 	Content  []byte   `json:"content,omitempty"` // none = the application was purged
 	Held     bool     `json:"held,omitempty"`
+	Seal     Seal     `json:"seal,omitzero"`
+}
+
+// Seal proves that a master has written a [State], since any host could claim to have a newer one. It is empty in a
+// cluster that is not restricted.
+type Seal struct {
+	CA        string `json:"ca"` // the fingerprint
+	Signature []byte `json:"signature"`
+	// Crosses lead to that CA from the last ones before it, which a master has after the restore of an older backup.
+	Crosses [][]byte `json:"crosses,omitempty"`
 }
 
 // StatePath returns the file with the [State] of an application.

@@ -152,8 +152,10 @@ func (h *Host) command(_ context.Context, name string, args ...string) (string, 
 
 type agent struct{ h *Host }
 
-func (a agent) Status(ctx context.Context) (api.Status, error)     { return a.h.Cluster, ctx.Err() }
-func (agent) Members(context.Context) (api.Members, error)         { return api.Members{}, nil }
+func (a agent) Status(ctx context.Context) (api.Status, error) { return a.h.Cluster, ctx.Err() }
+func (agent) Members(context.Context) (api.Members, error)     { return api.Members{}, nil }
+func (agent) Tokens(context.Context) (api.Tokens, error)       { return api.Tokens{}, nil }
+
 func (agent) K3sKeys(context.Context, string) (api.K3sKeys, error) { return api.K3sKeys{}, nil }
 
 func (a agent) Apps(context.Context) (api.Apps, error) {

@@ -1,0 +1,36 @@
+package quorum
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// TestFormerServers: a change of the CA clears only the servers that were lost before it began.
+func TestFormerServers(t *testing.T) {
+	x := &changes{t: t, s: State{Cluster: "home"}, now: time.Date(2026, 11, 25, 12, 0, 0, 0, time.UTC)}
+	exposed := func(want ...string) {
+		t.Helper()
+		if !slices.Equal(x.s.Trust.Exposed, want) {
+			t.Fatalf("the former servers are %v, want %v", x.s.Trust.Exposed, want)
+		}
+	}
+	for i, node := range []string{"n1", "n2", "n3", "n4"} {
+		x.do(Enrol(node, key(byte(i+1)), RankServer), "")
+	}
+	x.do(Enrol("m5", key(5), RankMember), "")
+	x.do(Expel("m5", "ann", ""), "")
+	exposed()
+	x.do(SetRank([]string{"m5"}, RankServer, "ann"), "is no member")
+	x.do(SetRank([]string{"n1", "n2", "n3", "n4"}, RankMember, "ann"), "no server left")
+	x.do(SetRank([]string{"n4"}, RankMember, "ann"), "")
+	x.do(Replace("n3", key(6), RankServer, "ann"), "")
+	exposed("n4", "n3")
+
+	x.do(BeginCA(0, []byte("old"), []byte("new"), []byte("cross"), "ann"), "")
+	x.do(Expel("n2", "ann", ""), "")
+	x.do(ActivateCA(x.s.Trust.CA), "")
+	x.do(RenewedBy([]byte("new"), []string{"n1", "n3", "n4"}), "")
+	x.do(EndCA(x.s.Trust.CA), "")
+	exposed("n2")
+}
