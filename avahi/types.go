@@ -123,6 +123,7 @@ var typeNames = map[string]string{
 	"_workstation._tcp":     "computer",
 	"_xmpp-client._tcp":     "chat server",
 	"_xmpp-server._tcp":     "chat server to server",
+	"_secure-mqtt._tcp":     "MQTT broker (TLS)",
 	"_zigbee2mqtt._tcp":     "Zigbee bridge",
 }
 

@@ -56,7 +56,7 @@ type AppSpec struct {
 	Backup  *AppBackup        `json:"backup,omitempty"`
 
 	// Plain chooses between a node port without encryption, and HTTPS through an Ingress. A new installation gets HTTPS
-	// if it has [AppInfo.HTTPS], and Port is not given.
+	// if it has [AppInfo.HTTPS], and Port is not given. For an MQTT broker the other choice is TLS at its node port.
 	Plain *bool `json:"plain,omitempty"`
 
 	// InPlace lets a copy become the data where there is no room for both, which deletes the older copies on that host.
@@ -95,7 +95,7 @@ type AppInfo struct {
 	Architectures []string      `json:"architectures"`  // as Kubernetes names them
 	Memory        int64         `json:"memory_bytes"`
 	Questions     []AppQuestion `json:"questions,omitempty"`
-	HTTPS         bool          `json:"https,omitempty"` // it works behind an Ingress
+	HTTPS         bool          `json:"https,omitempty"` // it works behind an Ingress, or is a broker that can do TLS
 }
 
 // The types of questions.

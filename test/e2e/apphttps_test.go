@@ -5,7 +5,6 @@ package e2e
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"io"
 	"net"
@@ -55,10 +54,7 @@ type trustingUser struct {
 
 func (l *lanLab) trustingUser(t *testing.T, asked *node, user, password string) trustingUser {
 	t.Helper()
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM([]byte(asked.must(t, "relevo app ca"))) {
-		t.Fatal("`relevo app ca` prints no certificate")
-	}
+	roots := asked.applicationsCA(t)
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		_, port, _ := net.SplitHostPort(address)
 		return l.lab.DialContext(ctx, network, hosts.VIP+":"+port)

@@ -139,9 +139,9 @@ func TestApps(t *testing.T) {
 		logins := n4.installs(t, "syncthing --plain --on n2 --copy-on n3")
 		files := c.visitor(logins[0], logins[1])
 		logins = n4.installs(t, "mosquitto --on n2 --copy-on n3")
-		sensor := c.visitor(logins[0], logins[1])
+		sensor := c.sensor(t, n4, logins[0], logins[1])
 		_, err := c.visitor("", "").syncthingID(t.Context())
-		if open := c.visitor("", "").mqttPublish(t.Context(), "door", "open"); !errors.Is(err, errLoginRefused) || !errors.Is(open, errLoginRefused) {
+		if open := c.sensor(t, n4, "", "").mqttPublish(t.Context(), "door", "open"); !errors.Is(err, errLoginRefused) || !errors.Is(open, errLoginRefused) {
 			t.Errorf("without a login Syncthing says %v, and Mosquitto %v", err, open)
 		}
 		id, err := files.syncthingID(t.Context())
@@ -171,5 +171,15 @@ func TestApps(t *testing.T) {
 		n4.waitPrints(t, "relevo app move mosquitto --to n2 --dry-run", "Runs on")
 		n4.types(t, "app move mosquitto --to n2 -y", 0, "runs on n2")
 		n4.changesNothing(t, "app move mosquitto --to n2")
+
+		broker := n2.must(t, "pgrep -x mosquitto")
+		c.rotateCA(n4)
+		sensor = c.sensor(t, n4, logins[0], logins[1])
+		ok(t, hosts.Until(within(t, 8*time.Minute), "a certificate of the new CA", func(ctx context.Context) error {
+			return sensor.mqttPublish(ctx, "door", "open")
+		}))
+		if now := n2.must(t, "pgrep -x mosquitto"); now != broker {
+			t.Errorf("the broker was restarted for its certificate: %s, and before %s", now, broker)
+		}
 	})
 }

@@ -6,6 +6,8 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -162,11 +164,28 @@ var errLoginRefused = errors.New("the login was refused")
 // visitor uses applications at the virtual IP. Each call tries once, for ten seconds at most.
 type visitor struct {
 	from           place
-	user, password string // "" = anonymous
+	user, password string         // "" = anonymous
+	roots          *x509.CertPool // for MQTT
 }
 
 // visitor returns somebody on the LAN, outside of the cluster.
-func (c *cluster) visitor(user, password string) visitor { return visitor{c.lab, user, password} }
+func (c *cluster) visitor(user, password string) visitor {
+	return visitor{from: c.lab, user: user, password: password}
+}
+
+// sensor returns a visitor who trusts the CA that a host prints.
+func (c *cluster) sensor(t *testing.T, asked *node, user, password string) visitor {
+	return visitor{c.lab, user, password, asked.applicationsCA(t)}
+}
+
+func (n *node) applicationsCA(t *testing.T) *x509.CertPool {
+	t.Helper()
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM([]byte(n.must(t, "relevo app ca"))) {
+		t.Fatal("`relevo app ca` prints no certificate")
+	}
+	return roots
+}
 
 // request sends a body of JSON, or none, and returns that of the answer.
 func (u visitor) request(ctx context.Context, method, url, body string) (string, error) {
@@ -280,6 +299,7 @@ func (u visitor) mqttLogin(ctx context.Context) (mqttConn, error) {
 	if err != nil {
 		return mqttConn{}, err
 	}
+	conn = tls.Client(conn, &tls.Config{RootCAs: u.roots, ServerName: hosts.VIP})
 	deadline, _ := ctx.Deadline()
 	conn.SetDeadline(deadline)
 	flags, login := "\x02", "" // a clean session

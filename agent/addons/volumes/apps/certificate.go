@@ -11,24 +11,26 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"relevo.dev/relevo/agent/addons/volumes/apps/folder"
 	"relevo.dev/relevo/agent/addons/volumes/storage"
+	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
 )
 
 const (
 	// renewAhead is how long before its end a certificate is replaced. The owner has that long to mend a failure.
 	renewAhead = 60 * 24 * time.Hour
-	// signTimeout limits the wait for the arbiter's signature.
+	// signTimeout limits the wait for another server's signature.
 	signTimeout = 10 * time.Second
 
 	certificateKey = "tls.crt"
 	privateKeyKey  = "tls.key"
 )
 
-// Authority is the cluster's CA for browsers, which also certifies the web UI. Its key stays on the voters.
+// Authority is the cluster's CA for browsers, which also certifies the web UI. Its key stays on the servers.
 type Authority interface {
 	CertifyPage(ctx context.Context, key api.PageKey, hosts []string) (api.PageCertificate, error)
 	BrowserCAID() []byte
@@ -46,10 +48,13 @@ const (
 	certificateEarly           // it has not begun, so a clock is or was wrong
 )
 
-// judgeCertificate compares a certificate, which may be nil, with the name, the CA and the time for which it has to hold.
-func judgeCertificate(certificate *x509.Certificate, host string, caID []byte, now time.Time) verdict {
+// judgeCertificate compares a certificate, which may be nil, with the hosts, the CA and the time for which it has to hold.
+// The hosts are a name, and perhaps an address. The CA leaves that out if it is public.
+func judgeCertificate(certificate *x509.Certificate, hosts []string, caID []byte, now time.Time) verdict {
 	switch {
-	case certificate == nil || certificate.VerifyHostname(host) != nil || !bytes.Equal(certificate.AuthorityKeyId, caID):
+	case certificate == nil || certificate.VerifyHostname(hosts[0]) != nil || !bytes.Equal(certificate.AuthorityKeyId, caID):
+		return certificateForeign
+	case len(certificate.IPAddresses) > 0 && !slices.Contains(hosts, certificate.IPAddresses[0].String()):
 		return certificateForeign
 	case now.Before(certificate.NotBefore):
 		return certificateEarly
@@ -74,33 +79,36 @@ func loadCertificate(ctx context.Context, client storage.Kubernetes, name string
 
 // ensureCertificate gives an application a certificate for NAME.local, unless it has a valid one. It returns the
 // certificate that the application has afterwards, also with an error.
-func (w *workload) ensureCertificate(ctx context.Context, name, host string) (*x509.Certificate, error) {
-	host += ".local"
+func (w *workload) ensureCertificate(ctx context.Context, name string, address plan.Address) (*x509.Certificate, error) {
+	hosts := []string{address.Host + ".local"}
+	if !address.HasIngress() { // A node port also answers at the virtual IP, which a sensor without mDNS needs.
+		hosts = append(hosts, w.env.VIP)
+	}
 	present, err := loadCertificate(ctx, w.env.Kube, name)
 	if err != nil {
 		return nil, err
 	}
-	switch judgeCertificate(present, host, w.authority.BrowserCAID(), w.env.Hosts.Now()) {
+	switch judgeCertificate(present, hosts, w.authority.BrowserCAID(), w.env.Hosts.Now()) {
 	case certificateValid:
 		return present, nil
 	case certificateEarly: // Hosts without a clock boot in the past. What they signed then could be expired already.
 		return present, fmt.Errorf("it begins on %s, and the cluster's clock shows %s; if that clock is right, type `kubectl -n %s delete secret %s`",
 			present.NotBefore.Format(time.DateOnly), w.env.Hosts.Now().Format(time.DateOnly), folder.Namespace(name), folder.Certificate)
 	}
-	issued, data, err := w.issueCertificate(ctx, host)
+	issued, data, err := w.issueCertificate(ctx, hosts...)
 	if err == nil {
 		fields := folder.Object{"type": "kubernetes.io/tls", "data": data}
 		err = w.env.Kube.Apply(ctx, certificatePath(name), folder.NewObject(name, "v1", "Secret", folder.Certificate, fields))
 	}
 	if err != nil {
-		return present, fmt.Errorf("issue a certificate for %s: %w", host, err)
+		return present, fmt.Errorf("issue a certificate for %s: %w", hosts[0], err)
 	}
 	return issued, nil
 }
 
 // issueCertificate has a new key signed, and returns its certificate and the data of its Secret. It fails if that
 // certificate would have to be replaced too, so that a wrong clock neither harms the present one nor wears the disk.
-func (w *workload) issueCertificate(ctx context.Context, host string) (*x509.Certificate, map[string][]byte, error) {
+func (w *workload) issueCertificate(ctx context.Context, hosts ...string) (*x509.Certificate, map[string][]byte, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err
@@ -112,7 +120,7 @@ func (w *workload) issueCertificate(ctx context.Context, host string) (*x509.Cer
 	}
 	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
-	signed, err := w.authority.CertifyPage(ctx, api.PageKey{PublicKey: publicKey}, []string{host})
+	signed, err := w.authority.CertifyPage(ctx, api.PageKey{PublicKey: publicKey}, hosts)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -124,7 +132,7 @@ func (w *workload) issueCertificate(ctx context.Context, host string) (*x509.Cer
 	if err != nil {
 		return nil, nil, err
 	}
-	switch judgeCertificate(pair.Leaf, host, w.authority.BrowserCAID(), w.env.Hosts.Now()) {
+	switch judgeCertificate(pair.Leaf, hosts, w.authority.BrowserCAID(), w.env.Hosts.Now()) {
 	case certificateValid:
 		return pair.Leaf, data, nil
 	case certificateForeign:

@@ -44,6 +44,15 @@ func wantsHTTPS(spec *api.AppSpec, installed plan.Release, source *folder.Folder
 	return source.HTTPS
 }
 
+// wantsSecureMQTT reports whether a broker is to do TLS at its port. An installed one stays as it is unless the owner
+// says otherwise, since its sensors know only that.
+func wantsSecureMQTT(spec *api.AppSpec, installed plan.Release) bool {
+	if spec.Plain != nil {
+		return !*spec.Plain
+	}
+	return installed.Number == neverInstalled || installed.HasCertificate()
+}
+
 // planHTTPS returns the IngressClass for the next release. Where HTTPS is not possible it refuses, and offers a plain port.
 func (d *draft) planHTTPS(ctx context.Context) (string, error) {
 	switch {
@@ -103,7 +112,7 @@ func chooseClass(classes []ingressClass) ingressClass {
 func (d *draft) describeAddress() {
 	before := d.Record.Release.Address
 	next := d.NextRelease.Address
-	if d.Record.Release.Number != neverInstalled && before.HasIngress() != next.HasIngress() {
+	if d.Record.Release.Number != neverInstalled && d.Record.Release.HasCertificate() != d.NextRelease.HasCertificate() {
 		url, _ := before.URLs(d.VIP)
 		d.Warn(url + " stops working: change it in bookmarks and clients")
 	}
@@ -116,6 +125,8 @@ func (d *draft) describeAddress() {
 	case next.Scheme == folder.WebPort && d.source.HTTPS:
 		d.Warn(fmt.Sprintf("at its plain port %s; with an ingress controller, `sudo relevo app update %s --https` ends that",
 			plainRisk, d.Record.Name))
+	case next.Scheme == folder.MQTTPort && d.source.HTTPS:
+		d.Warn(fmt.Sprintf("at its plain port %s; `sudo relevo app update %s --tls` ends that", plainRisk, d.Record.Name))
 	case next.Scheme == folder.WebPort:
 		d.Warn("at its plain port " + plainRisk)
 	}

@@ -69,6 +69,8 @@ func TestPlanOfAddress(t *testing.T) {
 	)
 	plain := plan.Address{Scheme: "http", Host: "gitea", Port: 30500}
 	secure := plan.Address{Scheme: "https", Host: "gitea", Port: plan.HTTPSPort}
+	plainBroker := plan.Address{Scheme: "mqtt", Host: "mosquitto", Port: 31883}
+	secureBroker := plan.Address{Scheme: "mqtts", Host: "mosquitto", Port: 31883}
 	toHTTPS := api.AppSpec{Plain: new(false)}
 	toPlain := api.AppSpec{Plain: new(true)}
 	for name, c := range map[string]struct {
@@ -88,8 +90,15 @@ func TestPlanOfAddress(t *testing.T) {
 		"a port":                       {spec: api.AppSpec{Port: 30600}, url: "http://gitea.local:30600", says: plainRisk},
 		"a port, and HTTPS":            {classes: traefik, spec: api.AppSpec{Port: 30600, Plain: new(false)}, says: "leave one of the two out"},
 		"the port of HTTPS":            {spec: api.AppSpec{Port: 443}, says: "not a node port"},
-		"not HTTP":                     {app: "mosquitto", classes: traefik, url: "mqtt://mosquitto.local:31883"},
-		"not HTTP, and HTTPS":          {app: "mosquitto", classes: traefik, spec: toHTTPS, says: "not opened by HTTP"},
+		"not HTTP":                     {app: "mosquitto", undeclared: true, url: "mqtt://mosquitto.local:31883"},
+		"not HTTP, and HTTPS":          {app: "mosquitto", undeclared: true, spec: toHTTPS, says: "not opened by HTTP"},
+		"a new broker":                 {app: "mosquitto", url: "mqtts://mosquitto.local:31883", says: `"name":"secure-mqtt"`},
+		"a broker's port":              {app: "mosquitto", spec: api.AppSpec{Port: 30883}, url: "mqtts://mosquitto.local:30883"},
+		"a plain broker":               {app: "mosquitto", spec: toPlain, url: "mqtt://mosquitto.local:31883", says: plainRisk},
+		"an update of a plain broker":  {app: "mosquitto", installed: plainBroker, url: "mqtt://mosquitto.local:31883", says: "update mosquitto --tls"},
+		"a broker's conversion":        {app: "mosquitto", installed: plainBroker, spec: toHTTPS, url: "mqtts://mosquitto.local:31883", says: "stops working"},
+		"an update of a broker":        {app: "mosquitto", installed: secureBroker, url: "mqtts://mosquitto.local:31883"},
+		"a broker's old folder":        {app: "mosquitto", installed: secureBroker, undeclared: true, says: "lacks `https: true`"},
 		"a folder without the key":     {classes: traefik, undeclared: true, url: "http://gitea.local:30081", says: plainRisk},
 		"an update of a plain one":     {classes: traefik, installed: plain, url: "http://gitea.local:30500", says: "update gitea --https"},
 		"conversion":                   {classes: traefik, installed: plain, spec: toHTTPS, url: "https://gitea.local", says: "http://gitea.local:30500 stops working"},
@@ -115,7 +124,7 @@ func TestPlanOfAddress(t *testing.T) {
 		stored := &storage.Stored{Name: source.Name}
 		if c.installed.Port != 0 {
 			stored.ResourceVersion = "1"
-			stored.Release = plan.Release{Number: 1, Address: c.installed}
+			stored.Release = plan.Release{Number: 1, Address: c.installed, Info: api.AppInfo{HTTPS: true}}
 		}
 		controller := storage.NewController(t.Context(), &c.hosts, client, "192.0.2.1", Kind(nil))
 		d := &draft{

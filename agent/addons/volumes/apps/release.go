@@ -160,7 +160,7 @@ func (d *draft) describeRelease(currentObjects []folder.Object) {
 func (d *draft) planAddress(source *folder.Folder) plan.Address {
 	spec := d.Request.App
 	address := d.Record.Release.Address
-	if wantsHTTPS(spec, d.Record.Release, source) {
+	if !source.IsSecurableBroker() && wantsHTTPS(spec, d.Record.Release, source) {
 		address.Scheme = "https"
 		address.Port = plan.HTTPSPort
 	} else {
@@ -169,6 +169,12 @@ func (d *draft) planAddress(source *folder.Folder) plan.Address {
 		}
 		address.Scheme = source.MainPort().Name // The port is named after its scheme, such as http.
 		address.Port = cmp.Or(spec.Port, address.Port, source.MainPort().NodePort)
+	}
+	switch {
+	case source.IsSecurableBroker() && wantsSecureMQTT(spec, d.Record.Release):
+		address.Scheme = plan.SecureMQTT
+	case address.Scheme == folder.MQTTPort && spec.Plain == nil && d.Record.Release.HasCertificate():
+		d.Refuse("it has TLS, and its app.yaml here lacks `https: true`: add that, or upgrade relevo-apps on this host; with --plain %s", plainRisk)
 	}
 	address.Host = cmp.Or(strings.TrimSuffix(strings.ToLower(spec.Host), ".local"), address.Host, d.Record.Name)
 	address.Cloudy = address.Cloudy || d.Record.Release.Number == neverInstalled // A first install is announced to Cloudy by default.

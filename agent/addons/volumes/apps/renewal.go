@@ -37,9 +37,9 @@ type renewal struct {
 	err      error
 }
 
-// needsCertificate reports whether an application is installed behind an Ingress.
+// needsCertificate reports whether an application is installed with TLS.
 func needsCertificate(record *plan.Record) bool {
-	return !record.Removed && record.Release.Address.HasIngress()
+	return !record.Removed && record.Release.HasCertificate()
 }
 
 // Maintain renews the certificate of an application that has one. A failure becomes a problem, and delays no copy.
@@ -55,7 +55,7 @@ func (w *workload) Maintain(ctx context.Context, t *storage.Task) (changed bool,
 	if !t.Finished && bytes.Equal(last.caID, caID) && time.Now().Before(last.nextAt) {
 		return false, nil
 	}
-	certificate, err := w.ensureCertificate(ctx, name, t.Record.Release.Address.Host)
+	certificate, err := w.ensureCertificate(ctx, name, t.Record.Release.Address)
 	if ctx.Err() != nil { // The worker was interrupted, and begins again.
 		return false, nil
 	}
@@ -131,7 +131,7 @@ func (w *workload) Problems(records []plan.Record) (problems []api.Problem) {
 			Values:   api.Values{Name: record.Name},
 			What:     what,
 			Why:      sanitize.Line(last.err.Error(), 500),
-			Do:       "check that the voters answer, and that the hosts' clocks are right; relevo tries again every few minutes",
+			Do:       "check that the servers answer, and that the hosts' clocks are right; relevo tries again every few minutes",
 		})
 	}
 	return problems

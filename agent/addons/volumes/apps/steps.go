@@ -36,9 +36,9 @@ func (w *workload) Do(ctx context.Context, base *storage.Task, step string) erro
 		layout := t.targetRelease().Data                                                     // the owner and the subdirectories of the data directory
 		return t.RunOnHost(ctx, t.Record.Primary, steps.Make, steps.Args{Data: layout}, nil) // It has no result.
 	case StepApply:
-		if address := t.targetRelease().Address; address.HasIngress() {
+		if release := t.targetRelease(); release.HasCertificate() {
 			certify := func(ctx context.Context) error {
-				_, err := w.ensureCertificate(ctx, t.Record.Name, address.Host)
+				_, err := w.ensureCertificate(ctx, t.Record.Name, release.Address)
 				return err
 			}
 			if !appliesNext(t.Record.Work) {

@@ -47,9 +47,13 @@ func newAppCACommand(a *cli.App) *cobra.Command {
 	}
 }
 
-// showTrustAdvice tells how a browser comes to trust an application that is served by HTTPS.
+// showTrustAdvice tells how a client comes to trust an application that has a certificate.
 func showTrustAdvice(p *cli.Printer, x api.App) {
-	if x.URL != "" && x.Settings != nil && x.Settings.Plain != nil && !*x.Settings.Plain {
+	switch {
+	case x.URL == "" || x.Settings == nil || x.Settings.Plain == nil || *x.Settings.Plain:
+	case x.ByAddress != "": // No Ingress has one, so this is a broker.
+		p.Text("Its clients need TLS and the cluster's CA, which `sudo relevo app ca >relevo.crt` saves. For devices without TLS, update it with --plain.")
+	default:
 		p.Text("A browser warns until it trusts the cluster's CA. `sudo relevo app ca >relevo.crt` saves that, and the web UI offers it.")
 	}
 }

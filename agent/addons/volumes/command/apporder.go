@@ -113,10 +113,11 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 		f.StringArrayVar(&set, "set", nil, "`KEY=answer` for a setting of the application")
 		f.StringArrayVar(&files, "set-file", nil, "`KEY=file` that has the answer, such as a password")
 		f.StringVar(&spec.Host, "host", "", "the application's `name` before .local (default: its own)")
-		f.IntVar(&spec.Port, "port", 0, "its plain `port`, from 30000 to 32767, which implies --plain (default: its own)")
+		f.IntVar(&spec.Port, "port", 0, "its node `port`, from 30000 to 32767; for a web UI that implies --plain (default: its own)")
 		f.BoolVar(&https, "https", false, "serve it at https://NAME.local, through the ingress controller (default for a new one)")
 		f.BoolVar(&plain, "plain", false, "serve it at a plain port, where passwords cross the LAN unencrypted")
-		cmd.MarkFlagsMutuallyExclusive("https", "plain")
+		f.BoolVar(&https, "tls", false, "serve an MQTT broker with TLS (default for a new one)")
+		cmd.MarkFlagsMutuallyExclusive("https", "tls", "plain")
 		f.BoolVar(&cloudy, "cloudy", true, "show the application in Cloudy's ring, if the cluster takes part in one")
 		f.BoolVar(&domains, "domains", false, "show the application to other domains")
 	}
@@ -161,7 +162,7 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 		}
 		if f.Changed("plain") {
 			spec.Plain = &plain
-		} else if f.Changed("https") {
+		} else if f.Changed("https") || f.Changed("tls") {
 			spec.Plain = new(!https)
 		}
 		if f.Changed("in-place") {

@@ -122,10 +122,11 @@ func (c *Controller) settingsOf(record *plan.Record) *api.AppSpec {
 		settings.FailoverWait = plaintext.FormatDuration(c.failoverWait(auto))
 		settings.MaxLoss = plaintext.FormatDuration(auto.MaxLoss)
 	}
-	if address := record.DisplayRelease().Address; address.Port != 0 {
+	if release := record.DisplayRelease(); release.Address.Port != 0 {
+		address := release.Address
 		settings.Host = address.Host
-		settings.Plain = new(!address.HasIngress())
-		if *settings.Plain {
+		settings.Plain = new(!release.HasCertificate())
+		if !address.HasIngress() {
 			settings.Port = address.Port
 		}
 		settings.Cloudy = &address.Cloudy

@@ -9,6 +9,7 @@ upstream: https://mosquitto.org
 icon: M4 5h16v11h-9l-4 4v-4H4zM8 9h8M8 12h5
 architectures: [amd64, arm64]
 memory: 32Mi
+https: true
 data:
   owner: "1883:1883"
   folders: [data]

@@ -44,6 +44,9 @@ spec:
               log_type error
               log_type warning
               END
+              case $APP_URL in mqtts:*)
+                printf '%s\n' 'certfile /mosquitto/tls/tls.crt' 'keyfile /mosquitto/tls/tls.key' >>mosquitto.conf
+              esac
           envFrom:
             - configMapRef: {name: answers}
             - secretRef: {name: passwords}
@@ -61,6 +64,7 @@ spec:
         - name: mosquitto
           image: docker.io/library/eclipse-mosquitto:2.1.2-alpine
           # Writes the database to the disk if it has changed: at most every five minutes, and when the broker stops.
+          # The broker reads a renewed certificate at SIGHUP, and keeps its connections.
           command:
             - /bin/sh
             - -c
@@ -72,10 +76,16 @@ spec:
               if [ -e $disk ] && [ ! -e $live ]; then
                 replace $disk $live first || exit
               fi
+              certificate() { cat /mosquitto/tls/tls.crt 2>/dev/null; }
 
+              served=$(certificate)
               mosquitto -c /mosquitto/config/mosquitto.conf &
               broker=$!
               while sleep 5; do
+                if next=$(certificate) && [ "$next" != "$served" ]; then
+                  served=$next
+                  kill -HUP $broker
+                fi
                 if changed; then
                   replace $live $disk next
                   sleep 300
@@ -108,6 +118,7 @@ spec:
             - {name: config, mountPath: /mosquitto/config, readOnly: true}
             - {name: data, subPath: data, mountPath: /mosquitto/data}
             - {name: live, mountPath: /mosquitto/live}
+            - {name: tls, mountPath: /mosquitto/tls, readOnly: true}
       volumes:
         - name: data
           persistentVolumeClaim: {claimName: data}
@@ -115,6 +126,8 @@ spec:
           emptyDir: {}
         - name: live
           emptyDir: {medium: Memory}
+        - name: tls
+          secret: {secretName: relevo-tls, optional: true}
 ---
 apiVersion: v1
 kind: Service

@@ -178,8 +178,8 @@ func (f *Folder) check(m *mistakes, places []string) {
 		m.add(f.Name, "no manifest has a Deployment")
 	case mainPort.Name == "" || !consistsOf(mainPort.Name, lower+digits+"-"):
 		m.add(f.Name, "people open the first nodePort of a Service: give one, with the scheme as its name, such as http")
-	case f.HTTPS && (mainPort.Name != WebPort || mainService(f.Objects).ensureMap("spec")["type"] != "NodePort"):
-		m.add(infoFile, "https: the first nodePort must have the name %s, in a Service of the type NodePort", WebPort)
+	case f.HTTPS && (!slices.Contains([]string{WebPort, MQTTPort}, mainPort.Name) || mainService(f.Objects).ensureMap("spec")["type"] != "NodePort"):
+		m.add(infoFile, "https: the first nodePort must have the name %s or %s, in a Service of the type NodePort", WebPort, MQTTPort)
 	case requested > f.Memory:
 		m.add(infoFile, "memory: the containers request %d MB, which is more", requested>>20)
 	}

@@ -11,13 +11,15 @@ import (
 const (
 	// Web is the name of its Ingress. It also names the Service of the web port, if other ports stay node ports.
 	Web = "relevo-web"
-	// Certificate is the name of the Secret that the Ingress uses. It is no part of a release, since it is renewed.
+	// Certificate is the name of the Secret that the Ingress uses, or a broker. It is no part of a release, since it is renewed.
 	Certificate = "relevo-tls"
 )
 
 const (
 	// WebPort is the name of a main port that speaks plain HTTP.
 	WebPort = "http"
+	// MQTTPort is the name of a broker's main port. With `https: true` the broker itself does TLS there.
+	MQTTPort = "mqtt"
 	// annotationPrefix begins the annotations that announce an object on the LAN.
 	annotationPrefix = "relevo.dev/"
 )
@@ -29,6 +31,9 @@ var controllerAnnotations = map[string]any{
 	"nginx.ingress.kubernetes.io/ssl-redirect":    "true",
 	"nginx.ingress.kubernetes.io/proxy-body-size": "0", // The default refuses uploads over 1 MB.
 }
+
+// IsSecurableBroker reports whether the application does TLS at its MQTT port if its URL says so.
+func (f *Folder) IsSecurableBroker() bool { return f.HTTPS && f.MainPort().Name == MQTTPort }
 
 // mainService returns the Service that has the main port, or nil.
 func mainService(objects []Object) Object {

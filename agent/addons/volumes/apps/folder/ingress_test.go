@@ -68,7 +68,7 @@ func TestOtherPortsStayAnnounced(t *testing.T) {
 
 func TestHTTPSNeedsWebPort(t *testing.T) {
 	info, manifests := example(t)
-	for old, other := range map[string]string{"name: http,": "name: mqtt,", "type: NodePort": "type: LoadBalancer"} {
+	for old, other := range map[string]string{"name: http,": "name: ssh,", "type: NodePort": "type: LoadBalancer"} {
 		if _, mistakes := readTexts(info+"https: true\n", strings.Replace(manifests, old, other, 1)); !strings.Contains(fmt.Sprint(mistakes), "https: the first nodePort") {
 			t.Errorf("with %s: %q", other, mistakes)
 		}

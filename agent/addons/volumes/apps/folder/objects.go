@@ -137,6 +137,9 @@ func (f *Folder) Render(answers map[string]string, address plan.Address, vip, in
 			for _, port := range mapsAt(object.ensureMap("spec"), "ports") {
 				if port["nodePort"] == mainPort && !address.HasIngress() {
 					port["nodePort"] = float64(address.Port)
+					if f.IsSecurableBroker() && address.Scheme == plan.SecureMQTT {
+						port["name"] = "secure-mqtt" // It is announced with that type.
+					}
 				}
 			}
 		}

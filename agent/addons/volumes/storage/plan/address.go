@@ -26,6 +26,14 @@ type Address struct {
 // for that.
 func (a Address) HasIngress() bool { return a.Scheme == "https" && a.Port == HTTPSPort }
 
+// SecureMQTT is the scheme of a broker that does TLS at its node port.
+const SecureMQTT = "mqtts"
+
+// HasCertificate reports whether the cluster's CA certifies a release: for its Ingress, or for the application itself.
+func (r *Release) HasCertificate() bool {
+	return r.Address.HasIngress() || (r.Info.HTTPS && r.Address.Scheme == SecureMQTT)
+}
+
 // URLs returns the application's URL with its .local name, and with the virtual IP. An Ingress answers only by name.
 func (a Address) URLs(vip string) (byName, byAddress string) {
 	if a.Port == 0 { // A protected namespace has none.
