@@ -40,18 +40,20 @@ type APIConfigMap struct {
 type APIService struct {
 	ObjectMeta `json:"metadata"`
 	Spec       struct {
-		Type        string   `json:"type"`
-		ClusterIP   string   `json:"clusterIP"`
-		ExternalIPs []string `json:"externalIPs"`
-		IPFamilies  []string `json:"ipFamilies"`
-		Policy      string   `json:"externalTrafficPolicy"`
-		Class       string   `json:"loadBalancerClass"`
+		Type        string            `json:"type"`
+		ClusterIP   string            `json:"clusterIP"`
+		ExternalIPs []string          `json:"externalIPs"`
+		IPFamilies  []string          `json:"ipFamilies"`
+		Policy      string            `json:"externalTrafficPolicy"`
+		Class       string            `json:"loadBalancerClass"`
+		Selector    map[string]string `json:"selector"`
 		Ports       []struct {
-			Name        string `json:"name"`
-			Protocol    string `json:"protocol"`
-			AppProtocol string `json:"appProtocol"`
-			Port        int    `json:"port"`
-			NodePort    int    `json:"nodePort"`
+			Name        string          `json:"name"`
+			Protocol    string          `json:"protocol"`
+			AppProtocol string          `json:"appProtocol"`
+			Port        int             `json:"port"`
+			NodePort    int             `json:"nodePort"`
+			TargetPort  json.RawMessage `json:"targetPort"` // a number or a name
 		} `json:"ports"`
 	} `json:"spec"`
 	Status struct {

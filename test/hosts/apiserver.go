@@ -2,6 +2,7 @@ package hosts
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"fmt"
 	"os"
@@ -53,11 +54,15 @@ func (s *APIServer) Start() { s.running = s.run(s.program, s.args...) }
 
 // StartControllers runs some of Kubernetes' controllers until the test ends. The server has to be ready.
 func (s *APIServer) StartControllers(names ...string) {
-	login := s.File("kubeconfig", fmt.Sprintf(`{"apiVersion": "v1", "kind": "Config", "current-context": "a",
+	s.run(filepath.Join(filepath.Dir(s.program), "kube-controller-manager"), "--kubeconfig="+s.kubeconfig(), "--leader-elect=false", "--secure-port=0",
+		"--controllers="+strings.Join(names, ","))
+}
+
+// kubeconfig writes the administrator's login into a new file, and returns its path.
+func (s *APIServer) kubeconfig() string {
+	return s.File("kubeconfig-"+rand.Text(), fmt.Sprintf(`{"apiVersion": "v1", "kind": "Config", "current-context": "a",
 "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}], "users": [{"name": "a", "user": {"token": %q}}],
 "clusters": [{"name": "a", "cluster": {"server": %q, "certificate-authority": %q}}]}`, LoopbackToken, s.URL, s.CAFile))
-	s.run(filepath.Join(filepath.Dir(s.program), "kube-controller-manager"), "--kubeconfig="+login, "--leader-elect=false", "--secure-port=0",
-		"--controllers="+strings.Join(names, ","))
 }
 
 // Kill kills the API server.
@@ -73,10 +78,13 @@ func (s *APIServer) File(name, text string) string {
 	return path
 }
 
-// run runs a program until the test ends, and shows its output if the test failed.
 func (s *APIServer) run(path string, args ...string) *exec.Cmd {
-	name := filepath.Base(path)
-	cmd := exec.Command(path, args...)
+	return s.start(exec.Command(path, args...))
+}
+
+// start runs a program until the test ends, and shows its output if the test failed.
+func (s *APIServer) start(cmd *exec.Cmd) *exec.Cmd {
+	name := filepath.Base(cmd.Path)
 	log, err := os.OpenFile(filepath.Join(s.dir, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	s.must(err)
 	cmd.Stdout, cmd.Stderr = log, log

@@ -34,6 +34,9 @@ func PrepareRegistry(ctx context.Context, out io.Writer) error {
 	if err := Install(ctx, out, tools); err != nil { // ServiceLB's image gets this machine's nft.
 		return err
 	}
+	if _, err := traefikProgram(ctx, out, FormerTraefik); err != nil {
+		return err
+	}
 	_, storage, err := appRegistry(ctx, out)
 	if err != nil {
 		return err
@@ -44,7 +47,7 @@ func PrepareRegistry(ctx context.Context, out io.Writer) error {
 
 // ingressRegistry returns a storage for the registry that has the images of another one, and ingressImages.
 func ingressRegistry(ctx context.Context, out io.Writer, base string) (string, error) {
-	conda, err := fromCondaForge(ctx, out, "traefik", "traefik="+traefikVersion)
+	conda, err := traefikProgram(ctx, out, traefikVersion)
 	if err != nil {
 		return "", err
 	}

@@ -20,7 +20,10 @@ import (
 //	place.go         the address at which a port can be reached
 //	names.go         instance names and types, and which Service gets a contested name
 //	hosts.go         the same for host names
-//	routes.go        a page for each host name of an Ingress, an HTTPRoute or an IngressRoute
+//	routes.go        a page for each host name of a route
+//	gateways.go      the listeners to which a route of the Gateway API is attached
+//	controllers.go   the address at which a route is served
+//	traefik.go       which routes a Traefik takes, and at which ports
 //	store.go         what is kept of the API's objects; routes_read.go for routes
 //	watch.go         how they come in; routes_watch.go for routes
 
@@ -36,6 +39,9 @@ type Service struct {
 	Pooled          bool         // MetalLB has given it its addresses, and serves no others
 	Families        []string     // IPv4, IPv6; empty = not known
 	Local           bool         // externalTrafficPolicy: Local, only nodes with an endpoint answer
+	Pool            string       // of the Nodes on which k3s's ServiceLB serves it; "" = any
+	ClusterIP       netip.Addr
+	Selector        map[string]string
 	Annotations     map[string]string
 }
 
@@ -48,6 +54,7 @@ type ServicePort struct {
 	App      string // appProtocol
 	Port     int    // behind a load balancer's address, or an external one
 	NodePort int    // on every node; 0 = none
+	Target   string // the number or the name of the pod's port
 }
 
 func (p ServicePort) key() string { return cmp.Or(p.Name, strconv.Itoa(p.Port)) }
@@ -64,6 +71,7 @@ type Node struct {
 	Name               string
 	Internal, External []netip.Addr
 	Ready              bool
+	Labels             map[string]string // only those for k3s's ServiceLB
 }
 
 // View holds what the API said last.
@@ -73,6 +81,10 @@ type View struct {
 	Nodes     []Node
 	Routes    []Route
 	Gateways  []Gateway
+	// The rest tells who serves the routes.
+	AllServices    []Service // also those that are not wanted, or not selected
+	Traefiks       []Traefik
+	TraefikClasses []string // the names of Traefik's IngressClasses
 }
 
 // Mode chooses which Services are wanted.
@@ -139,17 +151,19 @@ func Translate(v View, s Settings, p Place) (offers []Offer, problems []string) 
 	}
 	t := newTranslation(v, p)
 	// The oldest come first: they keep their names and their places.
-	services := slices.SortedStableFunc(slices.Values(v.Services), func(a, b Service) int {
-		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
-	})
+	services := oldestFirst(v.Services)
 	for i := range services {
 		t.service(&services[i], s)
-		if services[i].isController() {
-			t.controllers = append(t.controllers, &services[i])
-		}
 	}
+	t.findControllers(v)
 	t.routes(v, s)
 	return t.finish(), t.problems
+}
+
+func oldestFirst(services []Service) []Service {
+	return slices.SortedStableFunc(slices.Values(services), func(a, b Service) int {
+		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
 }
 
 // Wanted reports whether a Service is to be announced, if it can be reached.
@@ -173,14 +187,14 @@ func (s Settings) covers(namespace string) bool {
 
 // translation holds the state of one call of Translate.
 type translation struct {
-	place       Place
-	endpoints   map[string][]Endpoints // by Service
-	nodes       []Node                 // sorted by name
-	self        *Node                  // this host's; nil = this host is no Node
-	controllers []*Service             // the oldest first
-	ports       []wantedPort
-	problems    []string
-	unsaid      int // number of problems beyond maxProblems
+	place     Place
+	endpoints map[string][]Endpoints // by Service
+	nodes     []Node                 // sorted by name
+	self      *Node                  // this host's; nil = this host is no Node
+	controllers
+	ports    []wantedPort
+	problems []string
+	unsaid   int // number of problems beyond maxProblems
 }
 
 // wantedPort is a port that is to be announced. It takes part in the choice of names even while
@@ -233,6 +247,7 @@ func (t *translation) service(sv *Service, s Settings) {
 	if w.unclear {
 		return
 	}
+	w.targets = t.onLAN(w.targets)
 	if sv.Type == "ExternalName" || sv.Type == "ClusterIP" && len(sv.ExternalIPs) == 0 && len(w.targets) == 0 {
 		if w.asked {
 			t.problem(sv, "its type is %s: nothing outside the cluster reaches it; NodePort, LoadBalancer or externalIPs are needed", cmp.Or(sv.Type, "unknown"))
@@ -259,6 +274,11 @@ func (t *translation) service(sv *Service, s Settings) {
 			Marked: w.marked, Withheld: w.withheld,
 		}})
 	}
+	given := slices.Concat(w.targets, sv.LoadBalancer, sv.ExternalIPs)
+	onlyPublic := len(given) > 0 && len(t.onLAN(given)) == 0 && !slices.ContainsFunc(sv.Ports, func(p ServicePort) bool { return p.NodePort > 0 })
+	if onlyPublic && w.asked && !w.external {
+		t.problem(sv, "its address %s is not on the LAN: give it a node port, or an address there", given[0])
+	}
 	tellApart(mine)
 	for i := range mine {
 		m := &mine[i]
@@ -272,7 +292,7 @@ func (t *translation) service(sv *Service, s Settings) {
 	if len(mine) > 0 && len(w.hosts) > 0 && !slices.ContainsFunc(mine, func(m wantedPort) bool { return m.ready }) {
 		o := &mine[0].offer
 		mine[0].ready, o.Barred, o.Idle = true, true, true
-		o.Why = "Service " + sv.key() + " has no ready endpoint or no address, so " + w.hosts[0] + ".local is not announced"
+		o.Why = "Service " + sv.key() + " has no ready endpoint or no address on the LAN, so " + w.hosts[0] + ".local is not announced"
 	}
 	t.ports = append(t.ports, mine...)
 }
@@ -304,7 +324,7 @@ func (t *translation) finish() []Offer {
 		}
 	}
 	if left > 0 {
-		t.problems = append(t.problems, fmt.Sprintf("%d ports of Services and hosts of routes are not announced: one host may have %d ports, pages and names; choose with kubernetes.namespaces or kubernetes.selector", left, maxOffers))
+		t.problems = append(t.problems, fmt.Sprintf("%d ports of Services and hosts of routes are not announced: there is room for %d host names, or twice as many ports without one; choose with kubernetes.namespaces or kubernetes.selector", left, maxOffers/2))
 	}
 	if t.unsaid > 0 {
 		t.problems = append(t.problems, fmt.Sprintf("%d more things are wrong with annotations of Services", t.unsaid))

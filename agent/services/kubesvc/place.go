@@ -17,11 +17,10 @@ type location struct {
 // It prefers the address of an annotation, then a load balancer's, then an external one, then
 // the node port: at the virtual IP, which follows the master, else at a Node.
 func (t *translation) locate(sv *Service, port ServicePort, w wishes, endpoints []string) (location, bool) {
-	balanced := sv.LoadBalancer
-	if sv.Class == "" && !sv.Pooled {
-		balanced = t.withVIP(balanced)
-	}
-	for _, addrs := range [][]netip.Addr{w.targets, balanced, sv.ExternalIPs} {
+	for _, addrs := range [][]netip.Addr{w.targets, t.balancerAddrs(sv, endpoints), sv.ExternalIPs} {
+		if !w.external {
+			addrs = t.onLAN(addrs)
+		}
 		if addrs = t.order(addrs); len(addrs) == 0 {
 			continue
 		}
@@ -45,13 +44,52 @@ func (t *translation) locate(sv *Service, port ServicePort, w wishes, endpoints 
 	return location{[]netip.Addr{addr}, port.NodePort, label(name + "-kube")}, true
 }
 
-// withVIP adds the virtual IP to the addresses of a load balancer if this host's own is among them. One that lists
-// Nodes, as k3s's ServiceLB does, opens its ports on all their addresses.
+// balancerAddrs returns the addresses of a Service's load balancer. One that lists Nodes, as k3s's ServiceLB does, opens
+// its ports on all their addresses, and so on the virtual IP. A master that has just booted is listed only some seconds
+// later, and names must not go to another host and back meanwhile.
+func (t *translation) balancerAddrs(sv *Service, endpoints []string) []netip.Addr {
+	if sv.Class != "" || sv.Pooled || !family(sv, t.place.VIP) {
+		return sv.LoadBalancer
+	}
+	expected := t.self != nil && slices.ContainsFunc(sv.LoadBalancer, t.isNode) && t.servesHere(sv, endpoints) && t.mayBalance(sv)
+	if expected && t.place.VIP.IsValid() {
+		return append(slices.Clone(sv.LoadBalancer), t.place.VIP)
+	}
+	return t.withVIP(sv.LoadBalancer)
+}
+
+// serviceLBLabels is in the keys of the labels that keep k3s's ServiceLB to some Nodes.
+const serviceLBLabels = "svccontroller.k3s.cattle.io/"
+
+// mayBalance reports whether the labels let ServiceLB serve a Service on this host's Node.
+func (t *translation) mayBalance(sv *Service) bool {
+	const enable = serviceLBLabels + "enablelb"
+	own := t.self.Labels
+	limited := slices.ContainsFunc(t.nodes, func(n Node) bool { _, has := n.Labels[enable]; return has })
+	_, inPool := own["lbpool."+serviceLBLabels+sv.Pool]
+	inPool = inPool || sv.Pool == "" || own[serviceLBLabels+"lbpool"] == sv.Pool
+	return inPool && (!limited || own[enable] == "true")
+}
+
+// withVIP adds the virtual IP to some addresses if this host's own is among them.
 func (t *translation) withVIP(addrs []netip.Addr) []netip.Addr {
 	if !t.place.VIP.IsValid() || t.place.VIP.Is4() != t.place.Addr.Is4() || !slices.Contains(addrs, t.place.Addr) {
 		return addrs
 	}
 	return append(slices.Clone(addrs), t.place.VIP)
+}
+
+// onLAN leaves out public addresses, which are meant for DNS and lead out of the house, unless the hosts have such.
+func (t *translation) onLAN(addrs []netip.Addr) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool {
+		siteBits := 48
+		if a.Is4() {
+			siteBits = 16
+		}
+		site := netip.PrefixFrom(a, siteBits)
+		hasNode := slices.ContainsFunc(t.nodes, func(n Node) bool { return slices.ContainsFunc(n.Internal, site.Contains) })
+		return !a.IsPrivate() && !a.IsLinkLocalUnicast() && !site.Contains(t.place.Addr) && !hasNode
+	})
 }
 
 func (t *translation) isNode(a netip.Addr) bool {

@@ -15,14 +15,18 @@ import (
 
 const definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 
-// define creates a CRD without a schema, and waits until it is served.
-func (r *realAPI) define(c *kube.Client, group, version, kind string) (path string) {
-	plural := strings.ToLower(kind) + "s"
-	r.must(c, "POST", definitions, fmt.Sprintf(`{"metadata": {"name": "%[1]s.%[2]s", "annotations": {"api-approved.kubernetes.io": "unapproved"}},
-		"spec": {"group": %[2]q, "scope": "Namespaced", "names": {"plural": %[1]q, "kind": %[3]q}, "versions": [{"name": %[4]q, "served": true, "storage": true,
-		"schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}]}}`, plural, group, kind, version))
-	path = fmt.Sprintf("/apis/%s/%s/namespaces/default/%s", group, version, plural)
-	ok(r.t, hosts.Until(r.t.Context(), kind+" to be served", func(context.Context) error { return r.send(c, "GET", path, "") }))
+// define creates CRDs without a schema, and waits until they are served. It returns the path of the last.
+func (r *realAPI) define(c *kube.Client, group, version string, kinds ...string) (path string) {
+	var paths []string
+	for _, kind := range kinds {
+		definition, plural := hosts.Definition(group, version, kind)
+		r.must(c, "POST", definitions, definition)
+		paths = append(paths, fmt.Sprintf("/apis/%s/%s/%s", group, version, plural))
+		path = fmt.Sprintf("/apis/%s/%s/namespaces/default/%s", group, version, plural)
+	}
+	for _, all := range paths {
+		ok(r.t, hosts.Until(r.t.Context(), all+" to be served", func(context.Context) error { return r.send(c, "GET", all, "") }))
+	}
 	return path
 }
 
@@ -38,26 +42,45 @@ func realRoutes(t *testing.T, r *realAPI) {
 	f := follow(t, r.clientOf(r.File("routes-token", token)), "")
 	f.until("nothing")
 	r.must(c, "POST", ingresses, `{"metadata": {"name": "wiki"}, "spec": {"rules": [{"host": "wiki.local"}]}}`)
-	f.until("an Ingress", page("wiki", "192.168.1.100"))
+	f.until("an Ingress without a controller", "wiki.local: wiki|_http._tcp  ")
 	r.must(c, "PATCH", ingresses+"/wiki/status", `{"status": {"loadBalancer": {"ingress": [{"ip": "192.168.1.200"}]}}}`)
 	f.until("its address", page("wiki", "192.168.1.200"))
 	r.must(c, "DELETE", ingresses+"/wiki", "")
 
-	r.must(c, "POST", r.define(c, "traefik.io", "v1alpha1", "IngressRoute"),
-		`{"apiVersion": "traefik.io/v1alpha1", "kind": "IngressRoute", "metadata": {"name": "r"}, "spec": {"routes": [{"match": "Host(\"git.local\")"}]}}`)
-	f.until("an IngressRoute", page("git", "192.168.1.100"))
+	// The token may not read Traefik's arguments, so the name of its Service counts.
+	r.must(c, "POST", services, `{"metadata": {"name": "traefik"}, "spec": {"externalIPs": ["192.168.1.100"], "ports": [{"port": 80}]}}`)
+	for host, group := range map[string]string{"git": "traefik.io", "old": "traefik.containo.us"} {
+		r.must(c, "POST", r.define(c, group, "v1alpha1", "IngressRoute"), `{"apiVersion": "`+group+`/v1alpha1", "kind": "IngressRoute",
+			"metadata": {"name": "r"}, "spec": {"routes": [{"match": "Host(\"`+host+`.local\")"}]}}`)
+	}
+	git, old := page("git", "192.168.1.100"), page("old", "192.168.1.100")
+	f.until("an IngressRoute of each group", git, old)
 
 	const group = "gateway.networking.k8s.io"
-	r.must(c, "POST", r.define(c, group, "v1", "Gateway"), `{"apiVersion": "`+group+`/v1", "kind": "Gateway", "metadata": {"name": "gw"},
-		"spec": {"listeners": [{"name": "web", "protocol": "HTTP", "port": 80}]}, "status": {"addresses": [{"value": "192.168.1.201"}]}}`)
-	r.must(c, "POST", r.define(c, group, "v1", "HTTPRoute"), `{"apiVersion": "`+group+`/v1", "kind": "HTTPRoute", "metadata": {"name": "r"},
-		"spec": {"hostnames": ["shop.local"], "parentRefs": [{"name": "gw"}]}}`)
-	f.until("an HTTPRoute whose CRD came after its group", page("git", "192.168.1.100"), page("shop", "192.168.1.201"))
+	add := func(kind, spec, status string) {
+		path := r.define(c, group, "v1", kind)
+		r.must(c, "POST", path, `{"apiVersion": "`+group+`/v1", "kind": "`+kind+`", "metadata": {"name": "a"}, "spec": {`+spec+`}}`)
+		r.must(c, "PATCH", path+"/a/status", `{"status": {`+status+`}}`)
+	}
+	const parent = `{"kind": "ListenerSet", "name": "a"}`
+	add("Gateway", "", `"addresses": [{"value": "192.168.1.201"}]`)
+	add("HTTPRoute", `"hostnames": ["shop.local"], "parentRefs": [`+parent+`]`,
+		`"parents": [{"parentRef": `+parent+`, "conditions": [{"type": "Accepted", "status": "True"}]}]`)
+	add("ListenerSet", `"parentRef": {"name": "a"}, "listeners": [{"name": "web", "protocol": "HTTP", "port": 80}]`, "")
+	f.until("an HTTPRoute whose CRD came after its group", git, old, page("shop", "192.168.1.201"))
 
-	for _, name := range []string{"ingressroutes.traefik.io", "httproutes." + group, "gateways." + group} {
+	r.must(c, "DELETE", services+"/traefik", "")
+	for _, name := range []string{"ingressroutes.traefik.io", "ingressroutes.traefik.containo.us", "httproutes." + group, "gateways." + group, "listenersets." + group} {
 		r.must(c, "DELETE", definitions+"/"+name, "")
 	}
 	f.until("the CRDs are gone")
+	ok(t, hosts.Until(t.Context(), "their names to be free", func(ctx context.Context) error {
+		var left struct{ Items []struct{} }
+		if err := c.Get(ctx, definitions, &left); err != nil || len(left.Items) > 0 {
+			return fmt.Errorf("%d are left: %v", len(left.Items), err)
+		}
+		return nil
+	}))
 	if trouble := f.w.Trouble(); strings.Contains(trouble, "not allowed") {
 		t.Error(trouble)
 	}

@@ -19,7 +19,7 @@ func TestReal(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		do   func(*testing.T, *realAPI)
-	}{{"Token", realToken}, {"Routes", realRoutes}, {"Services", realServices}, {"Conditions", realConditions}, {"Imports", realImports}, {"RotatedToken", rotatedToken}} {
+	}{{"Token", realToken}, {"Routes", realRoutes}, {"Services", realServices}, {"Conditions", realConditions}, {"Imports", realImports}, {"RotatedToken", rotatedToken}, {"Traefik", realTraefik}} {
 		t.Run(test.name, func(t *testing.T) {
 			r := *all
 			r.t = t

@@ -14,12 +14,15 @@ import (
 // maxPages limits the host names and paths that are kept of one route.
 const maxPages = 1000
 
+const classAnnotation = "kubernetes.io/ingress.class"
+
 func newRoute(kind string, meta kube.ObjectMeta) Route {
-	return Route{Kind: kind, Namespace: meta.Namespace, Name: meta.Name, Created: meta.CreationTimestamp, Annotations: keepAnnotations(meta.Annotations)}
+	return Route{Kind: kind, Namespace: meta.Namespace, Name: meta.Name, Created: meta.CreationTimestamp,
+		Annotations: keepAnnotations(meta.Annotations), Labels: meta.Labels}
 }
 
 // addPage keeps of a path only what precedes a regular expression.
-func (r *Route) addPage(host, path string, tls bool) {
+func (r *Route) addPage(page Page, path string) {
 	if i := strings.IndexAny(path, `(*[{$\`); i >= 0 {
 		path = strings.TrimSuffix(path[:i], ".")
 	}
@@ -27,19 +30,18 @@ func (r *Route) addPage(host, path string, tls bool) {
 		path = ""
 	}
 	const maxHost = 253 // as in DNS
-	page := Page{Host: strings.TrimSuffix(strings.ToLower(avahi.Printable(host, maxHost)), "."), Path: path, TLS: tls}
+	page.Host = strings.TrimSuffix(strings.ToLower(avahi.Printable(page.Host, maxHost)), ".")
+	page.Path = path
 	if len(r.Pages) < maxPages {
 		r.Pages = append(r.Pages, page)
 	}
 }
 
-// isSecureEntry reports whether Traefik's entry points include the one for HTTPS, under the name that its chart gives it.
-func isSecureEntry(entryPoints []string) bool { return slices.Contains(entryPoints, "websecure") }
-
 type apiIngress struct {
 	kube.ObjectMeta `json:"metadata"`
 	Spec            struct {
 		IngressClassName string
+		DefaultBackend   *struct{}
 		TLS              []struct{ Hosts []string }
 		Rules            []struct {
 			Host string
@@ -53,23 +55,30 @@ type apiIngress struct {
 
 func convertIngress(o *apiIngress) Route {
 	const traefik = "traefik.ingress.kubernetes.io/router."
-	r := newRoute("Ingress", o.ObjectMeta)
-	r.Class = cmp.Or(o.Spec.IngressClassName, o.Annotations["kubernetes.io/ingress.class"])
+	r := newRoute(kindIngress, o.ObjectMeta)
+	r.Class = cleanName(cmp.Or(o.Spec.IngressClassName, o.Annotations[classAnnotation]))
+	r.Router = Router{EntryPoints: cleanNames(list(o.Annotations[traefik+"entrypoints"])), ByClassObject: o.Spec.IngressClassName != ""}
+	for key, value := range o.Annotations { // Any setting of TLS switches it on.
+		r.Router.TLS = r.Router.TLS || key == traefik+"tls" && value == "true" || strings.HasPrefix(key, traefik+"tls.")
+	}
 	var reported []string
 	for _, at := range o.Status.LoadBalancer.Ingress {
 		reported = append(reported, at.IP)
 	}
 	r.Addrs = addrs(reported)
+	if len(o.Spec.Rules) == 0 && o.Spec.DefaultBackend != nil {
+		r.addPage(Page{TLS: r.Router.prefersTLS() || len(o.Spec.TLS) > 0}, "")
+	}
 	for _, rule := range o.Spec.Rules {
-		tls := o.Annotations[traefik+"tls"] == "true" || isSecureEntry(list(o.Annotations[traefik+"entrypoints"]))
+		page := Page{Host: rule.Host, TLS: r.Router.prefersTLS()}
 		for _, secret := range o.Spec.TLS {
-			tls = tls || len(secret.Hosts) == 0 || slices.ContainsFunc(secret.Hosts, func(h string) bool { return matchesHost(h, rule.Host) })
+			page.TLS = page.TLS || len(secret.Hosts) == 0 || slices.ContainsFunc(secret.Hosts, func(h string) bool { return matchesHost(h, rule.Host) })
 		}
 		if len(rule.HTTP.Paths) == 0 {
-			r.addPage(rule.Host, "", tls)
+			r.addPage(page, "")
 		}
 		for _, p := range rule.HTTP.Paths {
-			r.addPage(rule.Host, p.Path, tls)
+			r.addPage(page, p.Path)
 		}
 	}
 	return r
@@ -78,40 +87,57 @@ func convertIngress(o *apiIngress) Route {
 type apiIngressRoute struct {
 	kube.ObjectMeta `json:"metadata"`
 	Spec            struct {
-		EntryPoints []string
-		Routes      []struct{ Match string }
-		TLS         *struct{}
+		IngressClassName *string
+		EntryPoints      []string
+		ParentRefs       []struct{ Namespace, Name string }
+		Routes           []struct{ Match string }
+		TLS              *struct{}
 	}
 }
 
 // traefikMatcher finds the matchers of a rule such as "Host(`a.local`) && !PathPrefix(`/b`)". Traefik 2 allows several
 // arguments. Both versions accept a matcher's name in upper or lower case.
 var traefikMatcher = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile("(?i)(!?)\\s*\\b(Host|HostHeader|HostRegexp|Path|PathPrefix)\\(((?:\\s*(?:`[^`]*`|\"[^\"]*\")\\s*,?)+)\\s*\\)")
+	return regexp.MustCompile("(?i)(!?)\\s*\\b(Host|HostHeader|HostRegexp|HostSNI|HostSNIRegexp|Path|PathPrefix)\\(((?:\\s*(?:`[^`]*`|\"[^\"]*\")\\s*,?)+)\\s*\\)")
 })
 
-func convertIngressRoute(o *apiIngressRoute) Route {
-	r := newRoute("IngressRoute", o.ObjectMeta)
-	r.Class = "traefik"
-	tls := o.Spec.TLS != nil || len(o.Spec.EntryPoints) == 1 && isSecureEntry(o.Spec.EntryPoints)
+// convertIngressRoute reads an IngressRoute or an IngressRouteTCP of one of Traefik's two groups.
+func convertIngressRoute(kind, group string, o *apiIngressRoute) Route {
+	r := newRoute(kind, o.ObjectMeta)
+	r.Class = cleanName(*cmp.Or(o.Spec.IngressClassName, new(o.Annotations[classAnnotation])))
+	r.Router = Router{Group: group, EntryPoints: cleanNames(o.Spec.EntryPoints), TLS: o.Spec.TLS != nil}
+	if len(o.Spec.ParentRefs) > 0 {
+		parent := o.Spec.ParentRefs[0]
+		r.Router.Parent = cmp.Or(parent.Namespace, o.Namespace) + "/" + parent.Name
+	}
 	for _, route := range o.Spec.Routes {
-		var hosts []string
-		path := ""
-		for _, m := range traefikMatcher().FindAllStringSubmatch(route.Match, maxPages) {
-			negated, matcher, args := m[1] != "", strings.ToLower(m[2]), quoted(m[3])
-			switch {
-			case negated || len(args) == 0:
-			case strings.HasPrefix(matcher, "host"):
-				hosts = append(hosts, args...)
-			case path == "":
-				path = args[0]
-			}
-		}
+		hosts, path := readRule(route.Match)
 		for _, host := range hosts {
-			r.addPage(host, path, tls)
+			host.TLS = r.Router.prefersTLS()
+			r.addPage(host, path)
 		}
 	}
 	return r
+}
+
+// readRule returns the hosts and the first path of a rule of Traefik. One that names no host takes all.
+func readRule(rule string) (hosts []Page, path string) {
+	for _, m := range traefikMatcher().FindAllStringSubmatch(rule, maxPages) {
+		negated, matcher, args := m[1] != "", strings.ToLower(m[2]), quoted(m[3])
+		switch {
+		case negated || len(args) == 0:
+		case strings.HasPrefix(matcher, "host"):
+			for _, host := range args {
+				hosts = append(hosts, Page{Host: host, Regexp: strings.HasSuffix(matcher, "regexp")})
+			}
+		case path == "":
+			path = args[0]
+		}
+	}
+	if len(hosts) == 0 || hosts[0].Host == "*" {
+		return []Page{{}}, path
+	}
+	return hosts, path
 }
 
 // quoted returns the texts of a list such as "`a`, `b`".
@@ -124,93 +150,10 @@ func quoted(arguments string) (texts []string) {
 	return texts
 }
 
-type apiHTTPRoute struct {
-	kube.ObjectMeta `json:"metadata"`
-	Spec            struct {
-		Hostnames  []string
-		ParentRefs []struct {
-			Kind, Namespace, Name, SectionName string
-			Port                               int
-		}
-		Rules []struct {
-			Matches []struct{ Path struct{ Value string } }
-		}
+// cleanNames returns a bounded list of names that can be shown.
+func cleanNames(names []string) (out []string) {
+	for _, name := range names[:min(len(names), maxPorts)] {
+		out = append(out, cleanName(name))
 	}
-	Status struct {
-		Parents []struct {
-			Conditions []struct{ Type, Status, Reason string }
-		}
-	}
-}
-
-func convertHTTPRoute(o *apiHTTPRoute) Route {
-	r := newRoute("HTTPRoute", o.ObjectMeta)
-	for _, p := range o.Spec.ParentRefs[:min(len(o.Spec.ParentRefs), maxPorts)] {
-		if cmp.Or(p.Kind, "Gateway") == "Gateway" { // A service mesh attaches routes to Services.
-			r.Parents = append(r.Parents, Parent{cmp.Or(p.Namespace, o.Namespace) + "/" + p.Name, p.SectionName, p.Port})
-		}
-	}
-	paths := []string{}
-	for _, rule := range o.Spec.Rules {
-		for _, match := range rule.Matches {
-			paths = append(paths, match.Path.Value)
-		}
-	}
-	shortest := ""
-	if len(paths) > 0 {
-		shortest = slices.MinFunc(paths, func(a, b string) int { return cmp.Compare(len(a), len(b)) })
-	}
-	for _, host := range o.Spec.Hostnames {
-		r.addPage(host, shortest, false)
-	}
-	if len(r.Pages) == 0 {
-		r.addPage("", shortest, false)
-	}
-	if r.Rejected = o.rejection(); len(r.Parents) == 0 {
-		r.Rejected = "it is attached to no Gateway"
-	}
-	return r
-}
-
-// rejection returns a reason if all Gateways that have judged the route refuse it.
-func (o *apiHTTPRoute) rejection() (why string) {
-	for _, parent := range o.Status.Parents {
-		for _, c := range parent.Conditions {
-			switch {
-			case c.Type != "Accepted":
-			case c.Status == "False":
-				why = "its Gateway does not accept it: " + cleanName(c.Reason)
-			default:
-				return ""
-			}
-		}
-	}
-	return why
-}
-
-type apiGateway struct {
-	kube.ObjectMeta `json:"metadata"`
-	Spec            struct {
-		GatewayClassName string
-		Listeners        []struct {
-			Name, Hostname, Protocol string
-			Port                     int
-		}
-	}
-	Status struct{ Addresses []struct{ Value string } }
-}
-
-func convertGateway(o *apiGateway) (Gateway, bool) {
-	g := Gateway{Key: keyOf(o), Class: o.Spec.GatewayClassName}
-	for _, l := range o.Spec.Listeners[:min(len(o.Spec.Listeners), maxPorts)] {
-		if l.Protocol == "HTTP" || l.Protocol == "HTTPS" {
-			g.Listeners = append(g.Listeners, Listener{l.Name, Page{Host: l.Hostname, TLS: l.Protocol == "HTTPS", Port: l.Port}})
-		}
-	}
-	var reported []string
-	for _, at := range o.Status.Addresses {
-		reported = append(reported, at.Value)
-	}
-	g.Addrs = addrs(reported)
-	return g, true
+	return out
 }

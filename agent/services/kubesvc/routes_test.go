@@ -48,30 +48,28 @@ func balancer(name string, addrs ...string) Service {
 	return sv
 }
 
+func ingressOf(t testing.TB, annotations, spec, status string) Route {
+	return convertIngress(decoded[apiIngress](t, object(annotations, spec, status)))
+}
+
+func ingressRouteOf(t testing.TB, annotations, rule, more string) Route {
+	spec := fmt.Sprintf(`"routes": [{"match": %q}]%s`, rule, more)
+	return convertIngressRoute(kindIngressRoute, traefikGroup, decoded[apiIngressRoute](t, object(annotations, spec, "")))
+}
+
 func TestRoutes(t *testing.T) {
 	const (
 		wiki      = `"rules": [{"host": "wiki.local"}]`
 		atNodes   = `"loadBalancer": {"ingress": [{"ip": "192.168.1.11"}, {"ip": "192.168.1.12"}]}`
 		atOwnIP   = `"loadBalancer": {"ingress": [{"ip": "192.168.1.200"}]}`
 		wikiAtVIP = "wiki|_http._tcp [wiki] [192.168.1.100] 80"
-		toGateway = `"parentRefs": [{"name": "gw", "namespace": "kube-system"}]`
 	)
-	ingress := func(annotations, spec, status string) Route {
-		return convertIngress(decoded[apiIngress](t, object(annotations, spec, status)))
-	}
-	traefik := func(rule, more string) Route {
-		return convertIngressRoute(decoded[apiIngressRoute](t, object("", fmt.Sprintf(`"routes": [{"match": %q}]%s`, rule, more), "")))
-	}
-	httpRoute := func(spec, status string) Route {
-		return convertHTTPRoute(decoded[apiHTTPRoute](t, object("", spec, status)))
-	}
-	gateway := func(class, listeners string) []Gateway {
-		g, _ := convertGateway(decoded[apiGateway](t, `{"metadata": {"name": "gw", "namespace": "kube-system"}, "spec": {"gatewayClassName": "`+class+`",
-			"listeners": [`+listeners+`]}, "status": {"addresses": [{"value": "192.168.1.200"}]}}`))
-		return []Gateway{g}
-	}
+	ingress := func(annotations, spec, status string) Route { return ingressOf(t, annotations, spec, status) }
+	traefik := func(rule, more string) Route { return ingressRouteOf(t, "", rule, more) }
 	routes := func(all ...Route) View { return View{Routes: all} }
-	behind := func(controller Service, all ...Route) View { return View{Services: []Service{controller}, Routes: all} }
+	behind := func(controller Service, all ...Route) View {
+		return View{AllServices: []Service{controller}, Routes: all}
+	}
 	nginx, pooled := balancer("ingress-nginx-controller"), balancer("traefik", "192.168.1.11")
 	nginx.Type, pooled.Pooled = "NodePort", true
 	nodes := []Node{{Name: "n1", Internal: []netip.Addr{atVIP.Addr}, Ready: true}}
@@ -82,34 +80,28 @@ func TestRoutes(t *testing.T) {
 		view      View
 		want, why string
 	}{
-		"an Ingress at the Nodes":   {routes(ingress("", wiki, atNodes)), wikiAtVIP, ""},
-		"at an address of its own":  {routes(ingress("", wiki, atOwnIP)), "wiki|_http._tcp [wiki] [192.168.1.200] 80", ""},
-		"without a controller":      {routes(ingress("", wiki, "")), wikiAtVIP, "no ingress controller"},
-		"before its status":         {behind(balancer("traefik", "192.168.1.200"), ingress("", wiki, "")), "wiki|_http._tcp [wiki] [192.168.1.200] 80", ""},
-		"another class's Service":   {behind(balancer("traefik", "192.168.1.201"), ingress("", wiki+`, "ingressClassName": "nginx"`, atOwnIP)), "wiki|_http._tcp [wiki] [192.168.1.200] 80", ""},
-		"MetalLB at the master's":   {behind(pooled, ingress("", wiki, atNodes)), "wiki|_http._tcp [wiki] [192.168.1.11] 80", ""},
-		"a controller's node port":  {View{Services: []Service{nginx}, Nodes: nodes, Routes: []Route{ingress("", wiki+`, "ingressClassName": "nginx"`, atNodes)}}, "wiki|_http._tcp [wiki] [192.168.1.100] 30080", ""},
-		"TLS for one of two hosts":  {routes(ingress("", `"tls": [{"hosts": ["a.local"]}], "rules": [{"host": "a.local"}, {"host": "b.local"}]`, atNodes)), "a|_https._tcp [a] [192.168.1.100] 443\nb|_http._tcp [b] [192.168.1.100] 80", ""},
-		"TLS by Traefik's word":     {routes(ingress(`"traefik.ingress.kubernetes.io/router.tls": "true"`, wiki, atNodes)), "wiki|_https._tcp [wiki] [192.168.1.100] 443", ""},
-		"a redirect beside TLS":     {routes(ingress("", wiki, atNodes), ingress("", wiki+`, "tls": [{}]`, atNodes)), "wiki|_https._tcp [wiki] [192.168.1.100] 443", ""},
-		"the shortest path":         {routes(ingress("", `"rules": [{"host": "wiki.local", "http": {"paths": [{"path": "/w/api"}, {"path": "/w(/|$)(.*)"}]}}]`, atNodes)), wikiAtVIP + " path=/w", ""},
-		"opted out":                 {routes(ingress(`"relevo.dev/publish": "False"`, wiki, atNodes)), "", ""},
-		"a name in DNS":             {routes(ingress("", `"rules": [{"host": "wiki.example.org"}]`, atNodes)), "", ""},
-		"the same, asked for":       {routes(ingress(`"relevo.dev/publish": "true"`, `"rules": [{"host": "wiki.lan"}]`, atNodes)), "wiki.lan barred", "does not end in .local"},
-		"several labels":            {routes(ingress("", `"rules": [{"host": "wiki.home.local"}]`, atNodes)), "wiki.home.local barred", "use wiki-home.local"},
-		"a wildcard":                {routes(ingress("", `"rules": [{"host": "*.local"}]`, atNodes)), "*.local barred", "is a pattern"},
-		"a member's name":           {routes(ingress("", `"rules": [{"host": "n2.local"}]`, atNodes)), "n2 barred", "a host of this cluster"},
-		"a title":                   {routes(ingress(`"relevo.dev/name": "Our wiki"`, `"rules": [{"host": "wiki.local"}, {"host": "w.local"}]`, atNodes)), "Our wiki (w)|_http._tcp [w] [192.168.1.100] 80\nOur wiki|_http._tcp [wiki] [192.168.1.100] 80", ""},
-		"external-dns":              {routes(ingress(`"external-dns.kubernetes.io/hostname": "wiki.local", "external-dns.kubernetes.io/target": "192.168.1.7"`, `"rules": [{}]`, atNodes)), "wiki|_http._tcp [wiki] [192.168.1.7] 80", ""},
-		"an IngressRoute":           {behind(balancer("traefik", "192.168.1.12", "192.168.1.11"), traefik("Host(`Wiki.local`) && PathPrefix(`/w`)", "")), wikiAtVIP + " path=/w", ""},
-		"its other spellings":       {routes(traefik("(host(\"a.local\", `b.local`) || Host(`c.org`)) && !Host(`d.local`) && Header(`X`, `e.local`)", `, "tls": {}`)), "a|_https._tcp [a] [192.168.1.100] 443\nb|_https._tcp [b] [192.168.1.100] 443", ""},
-		"its regular expression":    {routes(traefik("HostRegexp(`^.+\\.local$`)", "")), `^.+\.local$ barred`, "is a pattern"},
-		"an HTTPRoute":              {View{Routes: []Route{httpRoute(toGateway+`, "hostnames": ["wiki.local"]`, "")}, Gateways: gateway("x", `{"name": "a", "protocol": "HTTP", "port": 8080}`)}, "wiki|_http._tcp [wiki] [192.168.1.200] 8080", ""},
-		"its listener's name":       {View{Routes: []Route{httpRoute(toGateway, "")}, Gateways: gateway("x", `{"name": "a", "protocol": "HTTP", "port": 80}, {"name": "b", "protocol": "HTTPS", "port": 443, "hostname": "wiki.local"}`)}, "wiki|_https._tcp [wiki] [192.168.1.200] 443", ""},
-		"Traefik's port in its pod": {View{Services: []Service{balancer("traefik", "192.168.1.200")}, Routes: []Route{httpRoute(toGateway+`, "hostnames": ["wiki.local"]`, "")}, Gateways: gateway("traefik", `{"name": "web", "protocol": "HTTP", "port": 8000}`)}, "wiki|_http._tcp [wiki] [192.168.1.200] 80", ""},
-		"no Gateway":                {routes(httpRoute(toGateway+`, "hostnames": ["wiki.local"]`, "")), "wiki barred", "kube-system/gw does not exist"},
-		"a Gateway that refuses": {View{Routes: []Route{httpRoute(toGateway+`, "hostnames": ["wiki.local"]`, `"parents": [{"conditions": [{"type": "Accepted", "status": "False", "reason": "NotAllowedByListeners"}]}]`)},
-			Gateways: gateway("x", `{"name": "a", "protocol": "HTTP", "port": 80}`)}, "wiki barred", "NotAllowedByListeners"},
+		"an Ingress at the Nodes":  {routes(ingress("", wiki, atNodes)), wikiAtVIP, ""},
+		"at an address of its own": {routes(ingress("", wiki, atOwnIP)), "wiki|_http._tcp [wiki] [192.168.1.200] 80", ""},
+		"without a controller":     {routes(ingress("", wiki, "")), "wiki barred", "no controller was found"},
+		"before its status":        {behind(balancer("traefik", "192.168.1.200"), ingress("", wiki, "")), "wiki|_http._tcp [wiki] [192.168.1.200] 80", ""},
+		"another class's Service":  {behind(balancer("traefik", "192.168.1.201"), ingress("", wiki+`, "ingressClassName": "nginx"`, atOwnIP)), "wiki|_http._tcp [wiki] [192.168.1.200] 80", ""},
+		"MetalLB at the master's":  {behind(pooled, ingress("", wiki, atNodes)), "wiki|_http._tcp [wiki] [192.168.1.11] 80", ""},
+		"a controller's node port": {View{AllServices: []Service{nginx}, Nodes: nodes, Routes: []Route{ingress("", wiki+`, "ingressClassName": "nginx"`, atNodes)}}, "wiki|_http._tcp [wiki] [192.168.1.100] 30080", ""},
+		"TLS for one of two hosts": {routes(ingress("", `"tls": [{"hosts": ["a.local"]}], "rules": [{"host": "a.local"}, {"host": "b.local"}]`, atNodes)), "a|_https._tcp [a] [192.168.1.100] 443\nb|_http._tcp [b] [192.168.1.100] 80", ""},
+		"TLS by Traefik's word":    {routes(ingress(`"traefik.ingress.kubernetes.io/router.tls": "true"`, wiki, atNodes)), "wiki|_https._tcp [wiki] [192.168.1.100] 443", ""},
+		"a redirect beside TLS":    {routes(ingress("", wiki, atNodes), ingress("", wiki+`, "tls": [{}]`, atNodes)), "wiki|_https._tcp [wiki] [192.168.1.100] 443", ""},
+		"the shortest path":        {routes(ingress("", `"rules": [{"host": "wiki.local", "http": {"paths": [{"path": "/w/api"}, {"path": "/w(/|$)(.*)"}]}}]`, atNodes)), wikiAtVIP + " path=/w", ""},
+		"opted out":                {routes(ingress(`"relevo.dev/publish": "False"`, wiki, atNodes)), "", ""},
+		"a name in DNS":            {routes(ingress("", `"rules": [{"host": "wiki.example.org"}]`, atNodes)), "", ""},
+		"the same, asked for":      {routes(ingress(`"relevo.dev/publish": "true"`, `"rules": [{"host": "wiki.lan"}]`, atNodes)), "wiki.lan barred", "does not end in .local"},
+		"several labels":           {routes(ingress("", `"rules": [{"host": "wiki.home.local"}]`, atNodes)), "wiki.home.local barred", "use wiki-home.local"},
+		"a wildcard":               {routes(ingress("", `"rules": [{"host": "*.local"}]`, atNodes)), "*.local barred", "is a pattern"},
+		"a member's name":          {routes(ingress("", `"rules": [{"host": "n2.local"}]`, atNodes)), "n2 barred", "a host of this cluster"},
+		"a title":                  {routes(ingress(`"relevo.dev/name": "Our wiki"`, `"rules": [{"host": "wiki.local"}, {"host": "w.local"}]`, atNodes)), "Our wiki (w)|_http._tcp [w] [192.168.1.100] 80\nOur wiki|_http._tcp [wiki] [192.168.1.100] 80", ""},
+		"external-dns":             {routes(ingress(`"external-dns.kubernetes.io/hostname": "wiki.local", "external-dns.kubernetes.io/target": "192.168.1.7"`, `"rules": [{}]`, atNodes)), "wiki|_http._tcp [wiki] [192.168.1.7] 80", ""},
+		"an IngressRoute":          {behind(balancer("traefik", "192.168.1.12", "192.168.1.11"), traefik("Host(`Wiki.local`) && PathPrefix(`/w`)", "")), wikiAtVIP + " path=/w", ""},
+		"its other spellings":      {behind(balancer("traefik", "192.168.1.11"), traefik("(host(\"a.local\", `b.local`) || Host(`c.org`)) && !Host(`d.local`) && Header(`X`, `e.local`)", `, "tls": {}`)), "a|_https._tcp [a] [192.168.1.100] 443\nb|_https._tcp [b] [192.168.1.100] 443", ""},
+		"its regular expression":   {routes(traefik("HostRegexp(`^.+\\.local$`)", "")), `^.+\.local$ barred`, "is a pattern"},
 	} {
 		offers, problems := Translate(c.view, annotated, place)
 		if got := showNames(offers); got != c.want || len(problems) > 0 || c.why != "" && !strings.Contains(offers[0].Why, c.why) {
@@ -143,6 +135,8 @@ func TestHostNamesOfServices(t *testing.T) {
 		"external-dns":                    {view(annotate(`"external-dns.kubernetes.io/hostname": "a.local, b.org, c.local, d.e.local"`)), "a|_http._tcp [a c] [192.168.1.100] 30080", "d.e.local has several labels"},
 		"ServiceLB":                       {view(annotate(`"relevo.dev/host": "shop"`, "192.168.1.11", "192.168.1.12")), "web|_http._tcp [shop] [192.168.1.100] 80", ""},
 		"two want one name":               {view(rival, annotate(`"relevo.dev/host": "shop"`)), "web|_http._tcp [shop] [192.168.1.100] 30080\nzoo|_http._tcp [] [192.168.1.201] 80", "belongs to default/web"},
+		"a public target":                 {view(annotate(`"external-dns.kubernetes.io/hostname": "a.org, a.local", "external-dns.kubernetes.io/target": "203.0.113.7"`)), "a|_http._tcp [a] [192.168.1.100] 30080", ""},
+		"a public load balancer":          {view(annotate(`"relevo.dev/host": "shop"`, "203.0.113.7")), "web|_http._tcp [shop] [192.168.1.100] 30080", ""},
 		"no endpoint":                     {View{Services: []Service{annotate(`"relevo.dev/host": "shop"`)}}, "web barred", "no ready endpoint"},
 	} {
 		offers, _ := Translate(c.view, annotated, atVIP)
@@ -173,8 +167,10 @@ func FuzzRoutes(f *testing.F) {
 		var traefik apiIngressRoute
 		traefik.Spec.Routes = []struct{ Match string }{{rule}}
 		other := Route{Kind: "Ingress", Namespace: "default", Name: "r"}
-		other.addPage(host, path, false)
-		offers, _ := Translate(View{Routes: []Route{convertIngressRoute(&traefik), other}}, annotated, atVIP)
+		other.addPage(Page{Host: host}, path)
+		routes := []Route{convertIngressRoute(kindIngressRoute, traefikGroup, &traefik), other}
+		routes[0].Annotations = map[string]string{"relevo.dev/host": "asked"}
+		offers, _ := Translate(View{Routes: routes, AllServices: []Service{balancer("traefik", "192.168.1.200")}}, annotated, atVIP)
 		for _, o := range offers {
 			if o.Barred {
 				if o.Why == "" || o.Name == "" {
@@ -192,7 +188,8 @@ func FuzzRoutes(f *testing.F) {
 
 func TestOldestObjectKeepsAName(t *testing.T) {
 	route := func(name string, created int64, tls bool) Route {
-		return Route{Kind: "Ingress", Namespace: "default", Name: name, Created: time.Unix(created, 0), Pages: []Page{{Host: "wiki.local", TLS: tls}}}
+		return Route{Kind: "Ingress", Namespace: "default", Name: name, Created: time.Unix(created, 0), Pages: []Page{{Host: "wiki.local", TLS: tls}},
+			Addrs: []netip.Addr{atVIP.Addr}}
 	}
 	service := edited(t, `"relevo.dev/publish": "true"`, `"relevo.dev/host": "wiki"`)
 	service.Type, service.LoadBalancer = "LoadBalancer", balancer("", "192.168.1.200").LoadBalancer

@@ -11,7 +11,7 @@ import (
 	"relevo.dev/relevo/agent/util/wait"
 )
 
-// Two kinds of routes exist only where their CRDs do. Kubernetes keeps a small APIService for each version of each group,
+// Most kinds of routes exist only where their CRDs do. Kubernetes keeps a small APIService for each version of each group,
 // so one watch of those tells which to follow, without a poll and without the CRDs' large schemas.
 
 const (
@@ -20,21 +20,58 @@ const (
 	routesPatience = 20 * time.Second
 )
 
-// The groups that serve a kind, the preferred one first.
-var (
-	traefikGroups = []string{"traefik.io/v1alpha1", "traefik.containo.us/v1alpha1"}
-	gatewayGroups = []string{"gateway.networking.k8s.io/v1", "gateway.networking.k8s.io/v1beta1"}
-)
+// gatewayGroups has the preferred one first.
+var gatewayGroups = []string{"gateway.networking.k8s.io/v1", "gateway.networking.k8s.io/v1beta1"}
 
-// routeStores holds the routes of a [Watcher].
+// feed brings the objects of one resource into a store.
+type feed struct {
+	resource string
+	groups   []string // that may serve it, the preferred one first
+	builtIn  bool     // Kubernetes itself serves its one group
+	selected bool     // the administrator's selector applies
+	// private is a resource that relevo's own ServiceAccount may not read, so a refusal is no trouble.
+	private bool
+	needed  *need // nil = always
+
+	groupsChanged chan struct{} // buffered by one
+	follow        func(ctx context.Context, group string)
+	store         interface {
+		isSynced() bool
+		isFull() bool
+	}
+}
+
+// need holds a feed back until a route has a use for it.
+type need struct {
+	arisen chan struct{}
+	arise  func()
+}
+
+func newNeed() *need {
+	arisen := make(chan struct{})
+	return &need{arisen, sync.OnceFunc(func() { close(arisen) })}
+}
+
+// isAwaited reports whether a feed is needed, and has not been listed yet.
+func (f *feed) isAwaited() bool {
+	if f.needed != nil {
+		select {
+		case <-f.needed.arisen:
+		default:
+			return false
+		}
+	}
+	return !f.store.isSynced()
+}
+
+// routeStores holds the routes of a [Watcher], and what serves them.
 type routeStores struct {
-	groups        *store[apiGroup, string]
-	groupsChanged [2]chan struct{} // for Traefik and for the Gateway API; each is buffered by one
-	ingresses     *store[apiIngress, Route]
-	ingressRoutes *store[apiIngressRoute, Route]
-	httpRoutes    *store[apiHTTPRoute, Route]
-	gateways      *store[apiGateway, Gateway]
-	firstHTTP     chan struct{} // closed when the first HTTPRoute is wanted
+	w       *Watcher
+	feeds   []*feed
+	groups  *store[apiGroup, string]
+	fillers []func(*View)
+
+	controllers, gateways, listenerSets *need
 }
 
 // apiGroup is an APIService.
@@ -42,52 +79,119 @@ type apiGroup struct {
 	kube.ObjectMeta `json:"metadata"`
 }
 
+type apiIngressClass struct {
+	kube.ObjectMeta `json:"metadata"`
+	Spec            struct{ Controller string }
+}
+
 func newRouteStores(w *Watcher) *routeStores {
-	s := &routeStores{firstHTTP: make(chan struct{}), groupsChanged: [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)}}
-	groupsChanged := func() {
-		for _, c := range s.groupsChanged {
-			wait.Wake(c)
+	s := &routeStores{w: w, controllers: newNeed(), gateways: newNeed(), listenerSets: newNeed()}
+	const networking = "networking.k8s.io/v1"
+	addRoutes(s, feed{resource: "ingresses", groups: []string{networking}, builtIn: true}, convertIngress)
+	for _, group := range []string{traefikGroup, formerTraefikGroup} {
+		for _, kind := range []string{kindIngressRoute, kindIngressRouteTCP} {
+			addRoutes(s, feed{resource: plural(kind), groups: []string{group}}, func(o *apiIngressRoute) Route { return convertIngressRoute(kind, group, o) })
 		}
-		w.changed()
 	}
-	s.groups = newStore(maxRoutes, groupsChanged, func(o *apiGroup) (string, bool) {
+	for _, kind := range []string{kindHTTPRoute, kindGRPCRoute, kindTLSRoute} {
+		addRoutes(s, feed{resource: plural(kind), groups: gatewayGroups}, func(o *apiGatewayRoute) Route { return convertGatewayRoute(kind, o) })
+	}
+	for kind, needed := range map[string]*need{kindGateway: s.gateways, kindListenerSet: s.listenerSets} {
+		addFeed(s, feed{resource: plural(kind), groups: gatewayGroups, needed: needed}, func(v *View) *[]Gateway { return &v.Gateways },
+			func(o *apiGateway) (Gateway, bool) { return convertGateway(kind, o), true })
+	}
+
+	// The selector may leave the Service of a controller out, so these have a watch of their own.
+	addFeed(s, feed{resource: "services", groups: []string{"v1"}, builtIn: true, needed: s.controllers}, func(v *View) *[]Service { return &v.AllServices },
+		func(o *kube.APIService) (Service, bool) {
+			sv, valid := convertService(o)
+			sv.Annotations = nil
+			return sv, valid
+		})
+	for _, resource := range []string{"deployments", "daemonsets"} {
+		addFeed(s, feed{resource: resource, groups: []string{"apps/v1"}, builtIn: true, private: true, needed: s.controllers},
+			func(v *View) *[]Traefik { return &v.Traefiks }, convertTraefik)
+	}
+	addFeed(s, feed{resource: "ingressclasses", groups: []string{networking}, builtIn: true, private: true, needed: s.controllers},
+		func(v *View) *[]string { return &v.TraefikClasses },
+		func(o *apiIngressClass) (string, bool) {
+			return o.Name, o.Spec.Controller == "traefik.io/ingress-controller"
+		})
+
+	s.groups = newStore(maxRoutes, s.onGroups, func(o *apiGroup) (string, bool) {
 		version, group, _ := strings.Cut(o.Name, ".")
 		path := group + "/" + version
-		return path, slices.Contains(traefikGroups, path) || slices.Contains(gatewayGroups, path)
+		return path, slices.ContainsFunc(s.feeds, func(f *feed) bool { return !f.builtIn && slices.Contains(f.groups, path) })
 	})
-	s.ingresses = newRouteStore(w, convertIngress, func() {})
-	s.ingressRoutes = newRouteStore(w, convertIngressRoute, func() {})
-	s.httpRoutes = newRouteStore(w, convertHTTPRoute, sync.OnceFunc(func() { close(s.firstHTTP) }))
-	s.gateways = newStore(maxRoutes, w.changed, convertGateway)
 	return s
 }
 
-func newRouteStore[O kube.Object](w *Watcher, convert func(*O) Route, onWanted func()) *store[O, Route] {
-	return newStore(maxRoutes, w.changed, func(o *O) (Route, bool) {
-		r := convert(o)
-		want := named(r.Namespace) && w.settings.wantedRoute(&r, readRouteWishes(&r))
-		if want {
-			w.wantEndpoints()
-			onWanted()
-		}
-		return r, want
+func plural(kind string) string { return strings.ToLower(kind) + "s" }
+
+func (s *routeStores) onGroups() {
+	for _, f := range s.feeds {
+		wait.Wake(f.groupsChanged)
+	}
+	s.w.changed()
+}
+
+// addFeed adds a feed whose values go into one list of the view.
+func addFeed[O kube.Object, T any](s *routeStores, f feed, list func(*View) *[]T, convert func(*O) (T, bool)) {
+	kept := newStore(maxRoutes, s.w.changed, convert)
+	f.store = kept
+	f.groupsChanged = make(chan struct{}, 1)
+	f.follow = func(ctx context.Context, group string) { followOptional(ctx, s.w, &f, group, kept) }
+	s.feeds = append(s.feeds, &f)
+	s.fillers = append(s.fillers, func(v *View) {
+		values, _ := kept.values()
+		*list(v) = append(*list(v), values...)
 	})
 }
 
-// values returns the routes and the Gateways; synced is false until every list has come in once.
-func (s *routeStores) values() (routes []Route, gateways []Gateway, synced bool) {
-	ingresses, s1 := s.ingresses.values()
-	ingressRoutes, s2 := s.ingressRoutes.values()
-	httpRoutes, s3 := s.httpRoutes.values()
-	gateways, s4 := s.gateways.values()
-	if len(httpRoutes) > 0 && !s4 { // They would seem to have no Gateway.
-		httpRoutes, s3 = nil, false
+func addRoutes[O kube.Object](s *routeStores, f feed, convert func(*O) Route) {
+	f.selected = true
+	addFeed(s, f, func(v *View) *[]Route { return &v.Routes }, func(o *O) (Route, bool) {
+		r := convert(o)
+		if !named(r.Namespace) || !s.w.settings.wantedRoute(&r, readRouteWishes(&r)) {
+			r.Pages = nil
+			return r, r.Kind == kindIngressRoute && named(r.Namespace) // It may be the parent of another.
+		}
+		s.w.wantEndpoints()
+		s.controllers.arise()
+		for _, parent := range r.Parents {
+			s.gateways.arise()
+			if parent.Kind == kindListenerSet {
+				s.listenerSets.arise()
+			}
+		}
+		return r, true
+	})
+}
+
+// fill adds the routes to a view, and reports whether every list that they need has come in once.
+func (s *routeStores) fill(v *View) (complete bool) {
+	// A list that comes in while the view is read would seem complete afterwards. A route that does so may add a need.
+	awaited := func() (some, controllers bool) {
+		for _, f := range s.feeds {
+			if f.isAwaited() {
+				some, controllers = true, controllers || f.needed == s.controllers
+			}
+		}
+		return some, controllers
 	}
-	return slices.Concat(ingresses, ingressRoutes, httpRoutes), gateways, s1 && s2 && s3
+	someBefore, controllersBefore := awaited()
+	for _, fill := range s.fillers {
+		fill(v)
+	}
+	some, controllers := awaited()
+	if controllers || controllersBefore { // They would get a wrong address for a moment.
+		v.Routes = nil
+	}
+	return !some && !someBefore
 }
 
 func (s *routeStores) isFull() bool {
-	return s.ingresses.isFull() || s.ingressRoutes.isFull() || s.httpRoutes.isFull()
+	return slices.ContainsFunc(s.feeds, func(f *feed) bool { return f.store.isFull() })
 }
 
 // followRoutes keeps the stores up to date until ctx ends.
@@ -95,47 +199,42 @@ func (w *Watcher) followRoutes(ctx context.Context) {
 	s := w.routes
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { followOptional(ctx, w, "networking.k8s.io/v1", "ingresses", w.selector, s.ingresses) })
-	wg.Go(func() { followOptional(ctx, w, "apiregistration.k8s.io/v1", "apiservices", "", s.groups) })
-	wg.Go(func() {
-		s.whileServed(ctx, traefikGroups, s.groupsChanged[0], func(ctx context.Context, group string) {
-			followOptional(ctx, w, group, "ingressroutes", w.selector, s.ingressRoutes)
-		})
-	})
-	wg.Go(func() {
-		s.whileServed(ctx, gatewayGroups, s.groupsChanged[1], func(ctx context.Context, group string) {
-			var both sync.WaitGroup
-			both.Go(func() { followOptional(ctx, w, group, "httproutes", w.selector, s.httpRoutes) })
-			if wait.On(ctx, s.firstHTTP) {
-				followOptional(ctx, w, group, "gateways", "", s.gateways)
+	wg.Go(func() { followOptional(ctx, w, &feed{resource: "apiservices"}, "apiregistration.k8s.io/v1", s.groups) })
+	for _, f := range s.feeds {
+		wg.Go(func() {
+			switch {
+			case f.needed != nil && !wait.On(ctx, f.needed.arisen):
+			case f.builtIn:
+				f.follow(ctx, f.groups[0])
+			default:
+				s.whileServed(ctx, f)
 			}
-			both.Wait()
 		})
-	})
+	}
 	if wait.For(ctx, routesPatience) {
 		w.impatient.Store(true)
 		w.changed()
 	}
 }
 
-// whileServed runs follow with the first of groups that the API serves, or with "", and starts it again when that changes.
-func (s *routeStores) whileServed(ctx context.Context, groups []string, changed <-chan struct{}, follow func(ctx context.Context, group string)) {
+// whileServed follows a feed in the first of its groups that the API serves, or in "", and starts again when that changes.
+func (s *routeStores) whileServed(ctx context.Context, f *feed) {
 	served := func() string {
 		have, _ := s.groups.values()
-		if i := slices.IndexFunc(groups, func(g string) bool { return slices.Contains(have, g) }); i >= 0 {
-			return groups[i]
+		if i := slices.IndexFunc(f.groups, func(g string) bool { return slices.Contains(have, g) }); i >= 0 {
+			return f.groups[i]
 		}
 		return ""
 	}
-	if !wait.On(ctx, changed) { // the first list
+	if !wait.On(ctx, f.groupsChanged) { // the first list
 		return
 	}
 	for ctx.Err() == nil {
 		group := served()
 		following, stop := context.WithCancel(ctx)
 		var wg sync.WaitGroup
-		wg.Go(func() { follow(following, group) })
-		for served() == group && wait.On(ctx, changed) {
+		wg.Go(func() { f.follow(following, group) })
+		for served() == group && wait.On(ctx, f.groupsChanged) {
 		}
 		stop()
 		wg.Wait()
@@ -144,17 +243,26 @@ func (s *routeStores) whileServed(ctx context.Context, groups []string, changed 
 
 // followOptional mirrors a resource until ctx ends. One that does not exist, or that relevo may not read, counts as
 // empty, so that the Services are announced all the same. It is then tried again ever more rarely.
-func followOptional[O kube.Object](ctx context.Context, w *Watcher, group, resource, selector string, s kube.Store[O]) {
-	defer w.note(resource, nil)
+func followOptional[O kube.Object](ctx context.Context, w *Watcher, f *feed, group string, s kube.Store[O]) {
 	if group == "" {
 		s.Replace(nil)
 		return
 	}
-	backoff := wait.Backoff{First: 250 * time.Millisecond, Longest: time.Minute}
+	name := f.resource + " of " + group
+	defer w.note(name, nil)
+	mirror := kube.Mirror[O]{Client: w.c, Path: "/apis/" + group + "/" + f.resource, Store: s}
+	if group == "v1" {
+		mirror.Path = kube.CoreV1 + "/" + f.resource
+	}
+	if f.selected {
+		mirror.Selector = w.selector
+	}
+	backoff := wait.Backoff{First: 250 * time.Millisecond}
 	for listed := false; ; {
 		began := time.Now()
 		attempt, stop := context.WithCancel(ctx)
-		report := func(err error) {
+		backoff.Longest = time.Minute
+		mirror.Report = func(err error) {
 			missing, denied := kube.IsNotFound(err), kube.IsForbidden(err)
 			if missing || denied && !listed {
 				s.Replace(nil)
@@ -162,14 +270,15 @@ func followOptional[O kube.Object](ctx context.Context, w *Watcher, group, resou
 			if missing || denied {
 				stop()
 			}
-			if listed = listed || err == nil; missing { // Its group has other CRDs, and this one may follow.
-				err = nil
+			// That may last for ever, as in an older Gateway API. It is tried no more often than a watch is renewed.
+			if listed = listed || err == nil; missing || denied && f.private {
+				err, backoff.Longest = nil, 10*time.Minute
 			}
-			w.note(resource, err)
+			w.note(name, err)
 		}
-		kube.Mirror[O]{Client: w.c, Path: "/apis/" + group + "/" + resource, Selector: selector, Store: s, Report: report}.Run(attempt)
+		mirror.Run(attempt)
 		stop()
-		if time.Since(began) > backoff.Longest {
+		if time.Since(began) > time.Minute {
 			backoff.Reset()
 		}
 		if !wait.For(ctx, backoff.Next()) {

@@ -1,10 +1,13 @@
 package kubesvc
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 
 	"relevo.dev/relevo/agent/kube"
@@ -96,6 +99,12 @@ func (s *store[O, T]) Replace(objs []O) {
 	}
 }
 
+func (s *store[O, T]) isSynced() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.synced
+}
+
 func (s *store[O, T]) isFull() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -114,6 +123,8 @@ func (s *store[O, T]) values() (vs []T, synced bool) {
 func convertService(o *kube.APIService) (Service, bool) {
 	s := Service{Namespace: o.Namespace, Name: o.Name, Created: o.CreationTimestamp, Type: o.Spec.Type, Local: o.Spec.Policy == "Local",
 		ExternalIPs: addrs(o.Spec.ExternalIPs), Families: o.Spec.IPFamilies[:min(len(o.Spec.IPFamilies), 2)], Annotations: keepAnnotations(o.Annotations)}
+	s.Selector, s.Pool = o.Spec.Selector, o.Labels[serviceLBLabels+"lbpool"]
+	s.ClusterIP, _ = netip.ParseAddr(o.Spec.ClusterIP)
 	if o.Spec.ClusterIP == "None" {
 		s.Type = "ExternalName" // headless: only the pods themselves answer
 	}
@@ -127,6 +138,7 @@ func convertService(o *kube.APIService) (Service, bool) {
 	}
 	for _, p := range o.Spec.Ports[:min(len(o.Spec.Ports), maxPorts)] {
 		port := ServicePort{Name: p.Name, Protocol: p.Protocol, App: p.AppProtocol, Port: p.Port}
+		port.Target = cmp.Or(strings.Trim(string(p.TargetPort), `"`), strconv.Itoa(p.Port))
 		if s.Type == "NodePort" || s.Type == "LoadBalancer" {
 			port.NodePort = p.NodePort
 		}
@@ -179,7 +191,8 @@ func convertSlice(o *kube.APISlice) (Endpoints, bool) {
 }
 
 func convertNode(o *kube.APINode) (Node, bool) {
-	n := Node{Name: o.Name, Ready: o.Ready()}
+	n := Node{Name: o.Name, Ready: o.Ready(), Labels: maps.Clone(o.Labels)}
+	maps.DeleteFunc(n.Labels, func(key, _ string) bool { return !strings.Contains(key, serviceLBLabels) })
 	for _, a := range o.Status.Addresses {
 		ip, err := netip.ParseAddr(a.Address)
 		if err != nil || !usable(ip) || len(n.Internal)+len(n.External) >= 2*maxAddrs {

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -48,7 +50,7 @@ func NewWatcher(c *kube.Client, s Settings, selector string, log *slog.Logger) *
 			w.wantEndpoints()
 			return sv, true
 		}
-		return sv, valid && w.routes != nil && sv.isController()
+		return sv, false
 	})
 	w.slices = newStore(maxSlices, w.changed, convertSlice)
 	w.nodes = newStore(maxNodes, w.changed, convertNode)
@@ -69,9 +71,8 @@ func (w *Watcher) View() (v View, synced bool) {
 	v.Endpoints, s2 = w.slices.values()
 	v.Nodes, s3 = w.nodes.values()
 	if w.routes != nil {
-		var s4 bool
-		v.Routes, v.Gateways, s4 = w.routes.values()
-		s1 = s1 && (s4 || w.impatient.Load())
+		complete := w.routes.fill(&v)
+		s1 = s1 && (complete || w.impatient.Load())
 	}
 	select {
 	case <-w.first:
@@ -85,7 +86,7 @@ func (w *Watcher) View() (v View, synced bool) {
 func (w *Watcher) Trouble() string {
 	w.mu.Lock()
 	err := errors.Join(w.troubles["services"], w.troubles["endpointslices"], w.troubles["nodes"])
-	for _, resource := range []string{"ingresses", "apiservices", "ingressroutes", "httproutes", "gateways"} {
+	for _, resource := range slices.Sorted(maps.Keys(w.troubles)) {
 		err = cmp.Or(err, w.troubles[resource]) // one is enough: they mostly have the same cause
 	}
 	w.mu.Unlock()
@@ -101,7 +102,7 @@ func (w *Watcher) Trouble() string {
 	case w.nodes.isFull():
 		return fmt.Sprintf(more, maxNodes, "Nodes")
 	case w.routes != nil && w.routes.isFull():
-		return fmt.Sprintf(more, maxRoutes, "routes of one kind")
+		return fmt.Sprintf(more, maxRoutes, "routes, Gateways or Services of one kind")
 	}
 	return ""
 }
