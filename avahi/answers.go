@@ -68,9 +68,9 @@ func serviceRecords(services []offer) records {
 // records of services if the letter case matches, and never with addresses or subtypes.
 func libraryAnswers(question dns.Question, record dns.RR) bool {
 	header := record.Header()
-	isAddress := header.Rrtype == dns.TypeA || header.Rrtype == dns.TypeAAAA
+	isOfHost := header.Rrtype == dns.TypeA || header.Rrtype == dns.TypeAAAA || header.Rrtype == dns.TypeNSEC
 	isSubtype := strings.Contains(header.Name, "._sub.")
-	return question.Name == header.Name && !isAddress && !isSubtype
+	return question.Name == header.Name && !isOfHost && !isSubtype
 }
 
 // subtypeName returns the name under which a subtype is looked for.
@@ -106,7 +106,7 @@ func (rs records) changesSince(previous records) []dns.RR {
 }
 
 // answer returns the response to a packet, or nil if there is none. It limits the rate of multicast answers by
-// lastAnswered, which it updates for each name. A legacy client, which uses unicast DNS, is always answered.
+// lastAnswered, which it updates for each name and type. A legacy client, which uses unicast DNS, is always answered.
 func (rs records) answer(packet []byte, legacy bool, lastAnswered map[string]time.Time, now time.Time) []byte {
 	query, ok := parseQuery(packet)
 	if !ok {
@@ -123,18 +123,19 @@ func (rs records) answer(packet []byte, legacy bool, lastAnswered map[string]tim
 	}
 	answered := map[string]bool{}
 	for _, question := range query.Question {
-		name := foldName(question.Name)
-		tooSoon := !legacy && now.Sub(lastAnswered[name]) < minInterval
-		if answered[name] || tooSoon || question.Qclass&^flushBit != dns.ClassINET {
+		if question.Qclass&^flushBit != dns.ClassINET {
 			continue
 		}
-		matches := rs.matching(question, query.Answer, legacy)
-		if len(matches) == 0 {
-			continue
-		}
-		answered[name] = true
-		if !legacy {
-			lastAnswered[name] = now
+		// Resolvers ask for A and AAAA at once, so the answer to one must not hold back the other.
+		matches := slices.DeleteFunc(rs.matching(question, query.Answer, legacy), func(record dns.RR) bool {
+			tooSoon := !legacy && now.Sub(lastAnswered[setKey(record)]) < minInterval
+			return tooSoon || answered[setKey(record)]
+		})
+		for _, record := range matches {
+			answered[setKey(record)] = true
+			if !legacy {
+				lastAnswered[setKey(record)] = now
+			}
 		}
 		response.Answer = append(response.Answer, matches...)
 	}
@@ -148,10 +149,17 @@ func (rs records) answer(packet []byte, legacy bool, lastAnswered map[string]tim
 	return packed
 }
 
+// setKey is the same for all records of one name and type.
+func setKey(record dns.RR) string {
+	return foldName(record.Header().Name) + dns.Type(record.Header().Rrtype).String()
+}
+
+// responseBit is in the third byte of a packet.
+const responseBit = 0x80
+
 // parseQuery parses a packet, and reports whether it is a standard DNS query.
 func parseQuery(packet []byte) (query dns.Msg, ok bool) {
 	const headerSize = 12
-	const responseBit = 0x80 // in the third byte
 	// Most packets in a LAN are responses. Do not waste time on parsing them.
 	if len(packet) < headerSize || packet[2]&responseBit != 0 {
 		return query, false
@@ -168,8 +176,7 @@ func newResponse(answers []dns.RR) *dns.Msg {
 // not get the records that it lists as known. A legacy client gets all, with a short TTL and without flushBit.
 func (rs records) matching(question dns.Question, known []dns.RR, legacy bool) (matches []dns.RR) {
 	for _, record := range rs[foldName(question.Name)] {
-		typeMatches := question.Qtype == dns.TypeANY || question.Qtype == record.Header().Rrtype
-		if !typeMatches || libraryAnswers(question, record) {
+		if !answersType(record, question.Qtype) || libraryAnswers(question, record) {
 			continue
 		}
 		if legacy {
@@ -182,6 +189,14 @@ func (rs records) matching(question dns.Question, known []dns.RR, legacy bool) (
 		matches = append(matches, record)
 	}
 	return matches
+}
+
+// answersType reports whether a record answers a question for a type. An NSEC record does so for the types that it denies.
+func answersType(record dns.RR, typ uint16) bool {
+	if denial, ok := record.(*dns.NSEC); ok {
+		return typ != dns.TypeANY && !slices.Contains(denial.TypeBitMap, typ)
+	}
+	return typ == dns.TypeANY || typ == record.Header().Rrtype
 }
 
 // isKnownAnswer reports whether record is among the answers that a client has, with at least half of its TTL left.
@@ -199,6 +214,8 @@ func isKnownAnswer(record dns.RR, known []dns.RR) bool {
 			return cached.AAAA.Equal(record.(*dns.AAAA).AAAA)
 		case *dns.PTR:
 			return strings.EqualFold(cached.Ptr, record.(*dns.PTR).Ptr)
+		case *dns.NSEC:
+			return slices.Equal(cached.TypeBitMap, record.(*dns.NSEC).TypeBitMap)
 		}
 		return false
 	})

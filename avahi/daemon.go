@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"github.com/godbus/dbus/v5"
@@ -25,6 +27,9 @@ type daemon struct {
 
 	substituteRun background // the substitute, while it runs
 	finder        background
+	denier        background            // gives the negative answers that avahi-daemon lacks
+	denied        map[string]netip.Addr // the host labels that it answers for
+	denials       atomic.Pointer[records]
 	bus           *bus
 	groups        *groups
 	onBus         bool        // avahi-daemon is on the bus
@@ -81,6 +86,7 @@ func (d *daemon) runSession(ctx context.Context) (err error) {
 	// Closing the connection withdraws all services; so does a crash.
 	defer d.bus.close()
 	defer d.finder.stop()
+	defer d.denier.stop()
 	d.onBus = false
 	d.running = false
 	onBus, err := d.subscribe(ctx)
@@ -96,6 +102,7 @@ func (d *daemon) runSession(ctx context.Context) (err error) {
 		d.useSubstitute(ctx, notRunning)
 	}
 	for {
+		d.syncDenier(ctx)
 		select {
 		case <-ctx.Done():
 			return nil

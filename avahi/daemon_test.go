@@ -313,7 +313,7 @@ func TestEndWhileHanging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		av := newFakeAvahi(t)
 		av.present, av.frozen = true, true
-		b := New(Config{Backend: "avahi", Log: slog.New(slog.DiscardHandler), dial: av.bus.dial})
+		b := New(Config{Backend: "avahi", Log: slog.New(slog.DiscardHandler), dial: av.bus.dial, mdns: &fakeMDNS{}})
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { defer close(done); b.Run(ctx) }()

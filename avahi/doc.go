@@ -28,6 +28,7 @@
 //	responder.go  sends answers for host names and subtypes without avahi-daemon
 //	probe.go      asks whether host labels are free without avahi-daemon
 //	answers.go    builds the DNS records and packets for the responder
+//	denials.go    says which types of records a host label lacks, with and without avahi-daemon
 //	links.go      the interfaces and addresses to use without avahi-daemon
 //
 // Names and texts from the network are hostile. The package limits their number and length, and

@@ -14,6 +14,7 @@ import (
 
 // fakeMDNS replaces the library. Its LAN answers after 100 ms.
 type fakeMDNS struct {
+	denials    func() records // nil unless deny runs
 	mu         sync.Mutex
 	lan        []Entry
 	registered map[string]bool
@@ -86,6 +87,13 @@ func (f *fakeMDNS) newResponder([]net.Interface) (responder, error) {
 		return nil, f.broken
 	}
 	return fakeHosts{f}, nil
+}
+
+func (f *fakeMDNS) deny(ctx context.Context, current func() records) error {
+	f.set(func() { f.denials = current })
+	<-ctx.Done()
+	f.set(func() { f.denials = nil })
+	return nil
 }
 
 type fakeHosts struct{ f *fakeMDNS }

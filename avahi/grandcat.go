@@ -22,6 +22,8 @@ type mdns interface {
 	browse(ctx context.Context, typ string, ifs []net.Interface, onEntry func(Entry)) error
 	// newResponder starts a responder on the interfaces.
 	newResponder(ifs []net.Interface) (responder, error)
+	// deny answers with the current NSEC records beside avahi-daemon, until ctx ends.
+	deny(ctx context.Context, current func() records) error
 }
 
 // responder answers queries for host labels and subtypes, which the library does not.

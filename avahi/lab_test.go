@@ -245,7 +245,7 @@ func (h *labHost) browse(typ string) *output {
 
 // board returns a board in this process, which uses only the host's D-Bus.
 func (h *labHost) board(backend string, browse ...string) *Announcements {
-	b := New(Config{Backend: backend, Browse: browse, BusAddress: h.bus, Log: slog.New(slog.DiscardHandler)})
+	b := New(Config{Backend: backend, Browse: browse, BusAddress: h.bus, Log: slog.New(slog.DiscardHandler), mdns: &fakeMDNS{}})
 	ctx, cancel := context.WithCancel(h.t.Context())
 	done := make(chan struct{})
 	go func() {
@@ -283,10 +283,16 @@ func (h *labHost) boardProcess(backend string) (publish func(map[string]Service)
 	}, says
 }
 
-// TestMain runs the board of a host if boardProcess has started it.
+// TestMain runs the board of a host if boardProcess has started it, or the client of isDenied.
 func TestMain(m *testing.M) {
 	if backend := os.Getenv("AVAHI_TEST_BOARD"); backend != "" {
 		runBoard(backend)
+		return
+	}
+	if client, label, ok := strings.Cut(os.Getenv("AVAHI_TEST_ASK"), " "); ok {
+		if err := awaitDenial(client, label); err != nil {
+			os.Exit(1)
+		}
 		return
 	}
 	os.Exit(m.Run())

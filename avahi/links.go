@@ -100,6 +100,13 @@ func systemAddrs(i net.Interface) []net.Addr {
 	return addrs
 }
 
+// systemLabel returns the name of this host in lower case, without its domain.
+func systemLabel() string {
+	system, _ := os.Hostname()
+	system, _, _ = strings.Cut(system, ".")
+	return foldName(system)
+}
+
 // zeroconfHostLabel returns the host label that zeroconf announces, such as "pi1-relevo" for the host pi1. It differs from
 // the host's name, which an avahi-daemon may announce.
 func zeroconfHostLabel(host string) string {

@@ -25,9 +25,11 @@ const (
 	hostTTL             = 120                    // seconds; RFC 6762, 10
 	ptrTTL              = 4500                   // seconds, for records without a host name; RFC 6762, 10
 	legacyTTL           = 10                     // seconds, for clients without multicast DNS; RFC 6762, 6.7
-	answerInterval      = time.Second            // between two answers about a name; RFC 6762, 6
+	answerInterval      = time.Second            // between two answers with a record; RFC 6762, 6
 	probeAnswerInterval = 250 * time.Millisecond // between two answers to probes for a name
 	mdnsPort            = 5353
+	maxPacketSize       = 9000    // RFC 6762, 17
+	typesPerName        = 3       // of the records of one name
 	flushBit            = 1 << 15 // in a class: the answer is complete; in a question: answer by unicast
 )
 
@@ -119,6 +121,9 @@ func (r *socketResponder) setServices(all []offer) {
 func (r *socketResponder) mergeRecords() {
 	all := records{}
 	maps.Copy(all, r.hosts)
+	for name, denial := range denials(r.hosts, systemLabel()) {
+		all[name] = slices.Concat(all[name], denial)
+	}
 	maps.Copy(all, r.subtypes)
 	maps.Copy(all, r.services)
 	r.all.Store(&all)
@@ -173,7 +178,6 @@ func (r *socketResponder) stop() {
 
 // serve answers the queries that arrive on conn until it is closed.
 func (r *socketResponder) serve(conn *net.UDPConn) {
-	const maxPacketSize = 9000 // RFC 6762, 17
 	buf := make([]byte, maxPacketSize)
 	lastAnswered := map[string]time.Time{}
 	for {
@@ -189,7 +193,7 @@ func (r *socketResponder) serve(conn *net.UDPConn) {
 			probe.hear(buf[:n])
 		}
 		current := *r.all.Load()
-		if len(lastAnswered) > 2*len(current) { // most of its names have been withdrawn
+		if len(lastAnswered) > 2*typesPerName*len(current) { // most of its names have been withdrawn
 			clear(lastAnswered)
 		}
 		legacy := from.Port() != mdnsPort

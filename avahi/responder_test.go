@@ -185,7 +185,7 @@ func FuzzAnswerHosts(f *testing.F) {
 	f.Fuzz(func(t *testing.T, packet []byte, legacy bool) {
 		last := map[string]time.Time{}
 		p := ourHosts.answer(packet, legacy, last, time.Now())
-		if len(last) > len(ourHosts) {
+		if len(last) > typesPerName*len(ourHosts) {
 			t.Errorf("strangers fill our memory: %v", last)
 		}
 		if p == nil {

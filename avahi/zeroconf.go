@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -326,9 +325,7 @@ func (z *zeroconfBackend) syncResponderHosts(want map[string]offer, reannounce b
 
 // namesThisHost reports whether a label is the name of this host. Without avahi-daemon nobody else answers for it.
 func (z *zeroconfBackend) namesThisHost(label string) bool {
-	system, _ := os.Hostname()
-	system, _, _ = strings.Cut(system, ".")
-	return label != "" && (foldName(label) == foldName(system) || foldName(label) == foldName(z.cfg.Host))
+	return label != "" && (foldName(label) == systemLabel() || foldName(label) == foldName(z.cfg.Host))
 }
 
 // add announces the offers with these keys. A service that had a name until just now gets it again at once. For the

@@ -58,6 +58,7 @@ func (l *lanLab) announceNames(t *testing.T, master *node) {
 		laptop.waitResolves(t, name, hosts.VIP)
 	}
 	laptop.waitResolves(t, "shop", n3.IP)
+	master.waitPrints(t, "ss -Hlun src 224.0.0.251", ":5353") // The unit's sandbox allows the socket for negative answers.
 	laptop.waitPrints(t, "curl -sf -m 5 http://wiki.local/passwd", "root:")
 	laptop.waitPrints(t, "timeout 10 avahi-browse -rpt _http._tcp", ";wiki.local;"+hosts.VIP+";80;")
 	for _, want := range []string{"http://wiki.local/", "notes.local:53", "http://shop.local:8080/", "several labels", "another device has the name n4.local"} {
