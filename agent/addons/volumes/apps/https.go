@@ -2,6 +2,7 @@ package apps
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -54,7 +55,7 @@ func wantsSecureMQTT(spec *api.AppSpec, installed plan.Release) bool {
 }
 
 // planHTTPS returns the IngressClass for the next release. Where HTTPS is not possible it refuses, and offers a plain port.
-func (d *draft) planHTTPS(ctx context.Context) (string, error) {
+func (d *draft) planHTTPS(ctx context.Context) (ingressClass, error) {
 	switch {
 	case d.Request.App.Port != 0:
 		d.Refuse("--port chooses a plain port, and HTTPS has none: leave one of the two out")
@@ -64,22 +65,42 @@ func (d *draft) planHTTPS(ctx context.Context) (string, error) {
 		d.Refuse("its app.yaml lacks `https: true`: add that, or upgrade relevo-apps on this host; with --plain %s", plainRisk)
 	}
 	if d.Refused() {
-		return "", nil
+		return ingressClass{}, nil
 	}
 	var classes struct{ Items []ingressClass }
 	if err := d.Kube.Get(ctx, ingressClassesPath, &classes); err != nil {
-		return "", err
+		return ingressClass{}, err
 	}
 	if why := d.whyNoHTTPS(ctx, classes.Items); why != "" {
 		d.Refuse("HTTPS needs %s; or choose a plain port with --plain, where %s", why, plainRisk)
-		return "", nil
+		return ingressClass{}, nil
 	}
 	class := chooseClass(classes.Items)
 	if class.Spec.Controller != traefikController {
 		d.Warn("relevo does not know whether the ingress controller " + class.Metadata.Name + " keeps it off plain HTTP: " +
 			"check that http://" + d.NextRelease.Address.Host + ".local redirects or fails")
 	}
-	return class.Metadata.Name, nil
+	return class, nil
+}
+
+// addRedirection has Traefik send plain HTTP to HTTPS, if the cluster has its kinds. The Ingress alone answers 404 there.
+func (d *draft) addRedirection(ctx context.Context, class ingressClass) error {
+	if class.Spec.Controller != traefikController {
+		return nil
+	}
+	host := d.NextRelease.Address.Host + ".local"
+	objects := d.source.Redirection(host, class.Metadata.Name)
+	for _, object := range objects {
+		switch _, err := objectPath(ctx, d.Kube, folder.Namespace(d.Record.Name), object); {
+		case errors.Is(err, kube.ErrKind):
+			d.Warn("http://" + host + " answers 404, since a redirect needs the CRDs of Traefik: type https://")
+			return nil
+		case err != nil:
+			return err
+		}
+	}
+	d.objects = append(objects, d.objects...)
+	return nil
 }
 
 // whyNoHTTPS returns what the cluster lacks for HTTPS, or "".

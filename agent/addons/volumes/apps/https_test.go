@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/kube"
 )
 
 // fakeKube keeps objects as JSON, by their path.
@@ -22,6 +23,7 @@ type fakeKube struct {
 	storage.Kubernetes
 	objects       map[string]string
 	reads, writes int
+	lacks         string // a kind
 }
 
 func (k *fakeKube) Get(_ context.Context, path string, into any) error {
@@ -43,7 +45,10 @@ func (k *fakeKube) Delete(_ context.Context, path string) error {
 
 func (*fakeKube) Conflicts(context.Context, string, any) ([]string, error) { return nil, nil }
 
-func (*fakeKube) ListPath(_ context.Context, namespace, _, kind string) (string, error) {
+func (k *fakeKube) ListPath(_ context.Context, namespace, _, kind string) (string, error) {
+	if kind == k.lacks {
+		return "", kube.ErrKind
+	}
 	return namespace + "/" + kind, nil
 }
 
@@ -75,6 +80,7 @@ func TestPlanOfAddress(t *testing.T) {
 	toPlain := api.AppSpec{Plain: new(true)}
 	for name, c := range map[string]struct {
 		app, classes, ingresses string
+		lacks                   string
 		installed               plan.Address
 		spec                    api.AppSpec
 		hosts                   fakeHosts
@@ -83,6 +89,8 @@ func TestPlanOfAddress(t *testing.T) {
 		says                    string
 	}{
 		"new":                          {classes: other + "," + traefik, url: "https://gitea.local", says: `"ingressClassName":"traefik"`},
+		"a redirect":                   {classes: traefik, url: "https://gitea.local", says: `"redirectScheme"`},
+		"no CRDs for it":               {classes: traefik, lacks: "IngressRoute", url: "https://gitea.local", says: "http://gitea.local answers 404"},
 		"another default class":        {classes: traefik + "," + marked, url: "https://gitea.local", says: "whether the ingress controller marked keeps"},
 		"no controller":                {says: "--plain, where passwords cross the LAN unencrypted"},
 		"no answer":                    {classes: traefik, hosts: fakeHosts{probeErr: errors.New("refused")}, says: "192.0.2.1:443, where nothing answers"},
@@ -117,7 +125,7 @@ func TestPlanOfAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 		source.HTTPS = source.HTTPS && !c.undeclared
-		client := &fakeKube{objects: map[string]string{
+		client := &fakeKube{lacks: c.lacks, objects: map[string]string{
 			ingressClassesPath: `{"items": [` + c.classes + `]}`,
 			ingressesPath:      `{"items": [` + c.ingresses + `]}`,
 		}}
@@ -157,5 +165,16 @@ func TestCertificateGoesWithIngress(t *testing.T) {
 	}
 	if err := current.prune(t.Context(), nil); err != nil || client.objects[certificatePath("wiki")] != "" {
 		t.Errorf("a removal has left the certificate: %v", err)
+	}
+}
+
+func TestRedirectDoesNotHoldUpARestore(t *testing.T) {
+	current := &task{&storage.Task{Kube: &fakeKube{lacks: "Middleware"}, Record: &plan.Record{Name: "wiki"}}}
+	middleware := new(folder.Folder).Redirection("wiki.local", "traefik")[0]
+	if err := current.applyObject(t.Context(), middleware); err != nil {
+		t.Error(err)
+	}
+	if current.applyObject(t.Context(), folder.NewObject("wiki", "traefik.io/v1alpha1", "Middleware", "own", folder.Object{})) == nil {
+		t.Error("an object of the manifests is left out")
 	}
 }

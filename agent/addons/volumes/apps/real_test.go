@@ -5,6 +5,8 @@ package apps
 import (
 	"context"
 	"encoding/json"
+	"fmt"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -17,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/kube"
 	testhosts "relevo.dev/relevo/test/hosts"
+	"relevo.dev/relevo/test/ports"
 )
 
 func ok(t *testing.T, err error) {
@@ -47,6 +50,7 @@ func TestCatalogue(t *testing.T) {
 		all = append(all, a)
 		t.Run(name, a.installAndUpdate)
 	}
+	t.Run("redirect", func(t *testing.T) { all[0].redirects(t, server, client) })
 	for _, a := range all {
 		a.Record.Work = &plan.Work{Verb: api.VerbAppRemove}
 		ok(t, a.prune(ctx, nil))
@@ -115,6 +119,42 @@ func (a *tried) installAndUpdate(t *testing.T) {
 	var d json.RawMessage
 	if ok(t, a.Kube.Get(a.ctx, deploymentsPath(a.Record.Name), &d)); !strings.Contains(string(d), "99.1") {
 		t.Error("the update has not changed the image")
+	}
+}
+
+// redirects puts the application behind a real Traefik that has a class, and another that has none.
+func (a *tried) redirects(t *testing.T, server *testhosts.APIServer, client *kube.Client) {
+	ctx, cancel := context.WithTimeout(a.ctx, 2*time.Minute)
+	defer cancel()
+	for _, kind := range testhosts.TraefikKinds {
+		definition, _ := testhosts.Definition("traefik.io", "v1alpha1", kind)
+		ok(t, client.Create(ctx, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", json.RawMessage(definition), nil))
+		ok(t, testhosts.Until(ctx, kind+" to be served", func(ctx context.Context) error {
+			_, err := client.ListPath(ctx, "default", "traefik.io/v1alpha1", kind)
+			return err
+		}))
+	}
+	answers, _ := a.f.ResolveAnswers(nil, nil)
+	for class, setting := range map[string]string{"traefik": "", "lan": "lan"} {
+		ok(t, client.Create(ctx, ingressClassesPath, json.RawMessage(`{"metadata": {"name": "`+class+`"}, "spec": {"controller": "`+traefikController+`"}}`), nil))
+		plain := ports.Must(t)
+		secure := ports.Must(t)
+		server.StartTraefik(testhosts.CurrentTraefik, fmt.Sprint("--entryPoints.web.address=127.0.0.1:", plain),
+			fmt.Sprint("--entryPoints.websecure.address=127.0.0.1:", secure), "--entryPoints.websecure.http.tls=true",
+			"--providers.kubernetescrd.ingressClass="+setting, "--providers.kubernetesingress.allowEmptyServices=true")
+		host := class + ".local"
+		at := plan.Address{Scheme: "https", Host: class, Port: plan.HTTPSPort}
+		a.applyRelease(t, append(a.f.Redirection(host, class), a.f.Render(answers, at, "10.0.0.1", class)...))
+		ok(t, testhosts.Until(ctx, "only HTTPS to reach the application", func(ctx context.Context) error {
+			status, location, err := testhosts.AskProxy(ctx, plain, "http://"+host+"/a?b")
+			if status != http.StatusFound || location != "https://"+host+"/a?b" {
+				return fmt.Errorf("HTTP: %d to %q: %v", status, location, err)
+			}
+			if status, _, err = testhosts.AskProxy(ctx, secure, location); status != http.StatusServiceUnavailable { // It has no pod.
+				return fmt.Errorf("HTTPS: %d: %v", status, err)
+			}
+			return nil
+		}))
 	}
 }
 

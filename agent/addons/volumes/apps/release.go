@@ -46,7 +46,7 @@ func (d *draft) planRelease(ctx context.Context) error {
 		Address: address,
 	}
 	d.Plan.Obstacles = append(d.Plan.Obstacles, invalidAnswers...)
-	var class string
+	var class ingressClass
 	if address.HasIngress() && !d.Refused() {
 		class, err = d.planHTTPS(ctx)
 	}
@@ -54,7 +54,10 @@ func (d *draft) planRelease(ctx context.Context) error {
 		return err
 	}
 
-	d.objects = source.Render(answers, address, d.VIP, class)
+	d.objects = source.Render(answers, address, d.VIP, class.Metadata.Name)
+	if err := d.addRedirection(ctx, class); err != nil {
+		return err
+	}
 	d.NewLogins = generatedLogins(source, answers, currentAnswers, d.Request.App.Answers)
 	d.describeRelease(currentObjects)
 	d.describeAddress()

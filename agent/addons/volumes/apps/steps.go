@@ -139,6 +139,9 @@ func (t *task) applyObject(ctx context.Context, object folder.Object) error {
 	if err == nil {
 		err = t.Kube.Apply(ctx, path, object)
 	}
+	if errors.Is(err, kube.ErrKind) && object.Name() == folder.Redirect { // A restored cluster may not have Traefik's kinds yet.
+		return nil
+	}
 	if err != nil {
 		return fmt.Errorf("apply %s: %w", object.Ref(), err)
 	}

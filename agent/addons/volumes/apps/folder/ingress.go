@@ -13,6 +13,8 @@ const (
 	Web = "relevo-web"
 	// Certificate is the name of the Secret that the Ingress uses, or a broker. It is no part of a release, since it is renewed.
 	Certificate = "relevo-tls"
+	// Redirect is the name of the objects by which Traefik sends plain HTTP to HTTPS.
+	Redirect = "relevo-redirect"
 )
 
 const (
@@ -26,7 +28,7 @@ const (
 
 // controllerAnnotations keep an Ingress off plain HTTP. A controller ignores those of the others.
 var controllerAnnotations = map[string]any{
-	// Without it Traefik also serves the host on port 80, whatever spec.tls says. With it, the answer there is 404.
+	// Without it Traefik also serves the host on port 80, whatever spec.tls says. With it, only [Folder.Redirection] is there.
 	"traefik.ingress.kubernetes.io/router.tls":    "true",
 	"nginx.ingress.kubernetes.io/ssl-redirect":    "true",
 	"nginx.ingress.kubernetes.io/proxy-body-size": "0", // The default refuses uploads over 1 MB.
@@ -88,6 +90,30 @@ func (f *Folder) moveBehindIngress(service Object, host, class string) (added []
 			"rules":            []Object{{"host": host, "http": Object{"paths": []Object{route}}}},
 		},
 	}))
+}
+
+// Redirection returns the objects that make the Traefik of a class answer http://host with a redirect. Their route
+// leads to no pod, so that it exposes nothing even if another Traefik takes it.
+func (f *Folder) Redirection(host, class string) []Object {
+	const group = "traefik.io/v1alpha1"
+	annotations := map[string]any{annotationPrefix + "publish": "false"}
+	if class != "traefik" { // That Traefik takes routes without a class, and would log that the annotation is deprecated.
+		annotations["kubernetes.io/ingress.class"] = class // Older versions have no field for it.
+	}
+	route := Object{
+		"kind":        "Rule",
+		"match":       "Host(`" + host + "`)",
+		"priority":    1, // It is at the entry point for HTTPS, too, where the Ingress has to win.
+		"middlewares": []Object{{"name": Redirect}},
+		"services":    []Object{{"kind": "TraefikService", "name": "noop@internal"}},
+	}
+	return []Object{
+		NewObject(f.Name, group, "Middleware", Redirect, Object{"spec": Object{"redirectScheme": Object{"scheme": "https"}}}),
+		NewObject(f.Name, group, "IngressRoute", Redirect, Object{
+			"metadata": map[string]any{"annotations": annotations},
+			"spec":     Object{"routes": []Object{route}},
+		}),
+	}
 }
 
 // takeAnnouncement removes the annotations that announce a Service, and returns them.
