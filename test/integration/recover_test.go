@@ -180,7 +180,7 @@ func TestRecoverThree(t *testing.T) {
 		recoverRefused(n2, "n1,v3", "wait: a host that reboots")
 		recoverable(n2)
 		recoverRefused(n2, "n1", "the missing voters are n1,v3, but the order names n1")
-		m4.RefusesOrder(api.Order{Verb: api.VerbRecover, To: "n1,v3"}, "only servers")
+		recoverRefused(m4, "n1,v3", "run this on a candidate")
 		recoverWithout(n2, "n1,v3")
 		w.Until(time.Minute, "n2 serves", func() bool { return w.Master() == "n2" && n2.Phase() == lease.Master })
 		w.Until(2*time.Minute, "m4 follows", func() bool {

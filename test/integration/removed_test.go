@@ -86,7 +86,7 @@ func TestRemoved(t *testing.T) {
 		}
 		// It may, before gossip has missed it.
 		w.Until(time.Minute, "n2 may come back at once", func() bool { return n1.Roster().WasRemoved("n2") })
-		tok := w.Token("n1", api.TokenSpec{})
+		tok := w.Token("n1", api.TokenSpec{Server: true})
 		if _, err := n2.Join(tok, "n2", "n1"); err != nil {
 			t.Errorf("n2 is not let in again: %v", err)
 		}
