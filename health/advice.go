@@ -39,6 +39,10 @@ func advice(t Type, reason string, dirs ...string) string {
 		return "if the voltage is low, use a better power supply (5.1 V / 3 A) and a short cable; if it is hot, give it air or a heat sink"
 	case Hot:
 		return "give it air or a heat sink"
+	case FanStopped:
+		return "look whether the fan turns: if not, free its blades, check its plug, or replace it; if it does, its speed signal is faulty"
+	case DiskHot:
+		return "give the drive air or a heat sink: at this temperature it may switch itself off, or lose data"
 	case MemoryPressure:
 		return "see with `ps aux --sort -rss | head` what takes it; " +
 			"compressed swap in memory helps small hosts (`apt install zram-tools`; Raspberry Pi OS 13 has it)"
@@ -93,6 +97,10 @@ func Words(t Type) string {
 		return "its processor is slowed down"
 	case Hot:
 		return "it is too hot"
+	case FanStopped:
+		return "its fan stands still"
+	case DiskHot:
+		return "a drive is too hot"
 	case MemoryPressure:
 		return "its memory is nearly used up"
 	case ClockNotSynchronized:

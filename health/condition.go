@@ -16,9 +16,11 @@ const (
 	ClockImplausible        Type = "ClockImplausible"
 	FilesystemErrors        Type = "FilesystemErrors" // ext4 has old errors that were not repaired
 	CardWornOut             Type = "CardWornOut"      // an eMMC at the end of its life
+	DiskHot                 Type = "DiskHot"          // an NVMe at its own critical temperature
 	UnderVoltage            Type = "UnderVoltage"
 	Throttled               Type = "Throttled"
 	Hot                     Type = "Hot"
+	FanStopped              Type = "FanStopped"
 	MemoryPressure          Type = "MemoryPressure"
 	ClockNotSynchronized    Type = "ClockNotSynchronized"
 	ClockJumped             Type = "ClockJumped"

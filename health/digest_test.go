@@ -18,7 +18,7 @@ func TestDigest(t *testing.T) {
 		{nil, "1"},
 		{[]Condition{{Type: Hot, Status: No}, {Type: DiskFull}}, "1"},
 		{[]Condition{{Type: Hot, Status: Yes}, {Type: DiskFull, Status: Yes}, {Type: "Strange", Status: Yes}, {Type: Hot, Status: Yes}}, "1dfht"},
-		{all, "1rofgdedfifdscifecwuvthhtmpcscjlflewsuf"},
+		{all, "1rofgdedfifdscifecwdhuvthhtfsmpcscjlflewsuf"},
 	} {
 		text := Digest(c.in)
 		if text != c.text {

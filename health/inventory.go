@@ -15,6 +15,8 @@ type inventory struct {
 	sensors           []sensor    // best first
 	voltage           sysfsDevice // namePath "" = none
 	cooling           []coolingFiles
+	fans              []fanFiles
+	driveSensors      []driveSensor
 	policies          []frequencyPolicy
 	throttleCountPath string // the path of the processor's own throttling counter; "" = none
 	links             []link

@@ -13,10 +13,11 @@ func well() Report {
 	return Report{
 		At: today, Uptime: Of(86400),
 		MemoryTotal: Of(1e9), MemoryAvailable: Of(5e8), HostOOMKills: Of(0), Pressure: Pressures{Memory: Pressure{Full60: Of(0)}},
-		Disks:       []Disk{{Path: "/", Total: Of(32e9), Free: Of(20e9), Inodes: Of(2e6), InodesFree: Of(1e6), ReadOnly: No, State: true}},
-		Ext4:        []Ext4{{Device: "mmcblk0p2", Errors: Of(0)}},
-		Drives:      []Drive{{Name: "mmcblk0", WriteSeconds: Of(0.01), Errors: Of(0), WornPercent: Of(10), Reserve: Of(1), State: true}},
-		Writes:      Writes{Slowest: Of(0.02), Failed: Of(0)},
+		Disks:  []Disk{{Path: "/", Total: Of(32e9), Free: Of(20e9), Inodes: Of(2e6), InodesFree: Of(1e6), ReadOnly: No, State: true}},
+		Ext4:   []Ext4{{Device: "mmcblk0p2", Errors: Of(0)}},
+		Drives: []Drive{{Name: "mmcblk0", WriteSeconds: Of(0.01), Errors: Of(0), WornPercent: Of(10), Reserve: Of(1), State: true}},
+		Writes: Writes{Slowest: Of(0.02), Failed: Of(0)},
+		Fans:   []Fan{{Name: "hwmon0", RPM: Of(2900), DrivePercent: Of(29)}}, DriveTemperatures: []DriveTemperature{{Name: "nvme0n1", Celsius: Of(45), Critical: Of(85)}},
 		Temperature: Of(50), Power: Power{UnderVoltage: No, Throttled: No},
 		Links: []Link{{Name: "eth0", Up: Yes, CarrierChanges: Of(2), Packets: Of(1e6), Errors: Of(0)}, {Name: "wlan0", CarrierChanges: Of(1), Packets: Of(1e6), Errors: Of(0), Signal: Of(-50)}},
 		Clock: ClockState{Synchronized: Yes, Step: Of(0), RTC: No}, Units: Units{Known: true},
@@ -431,6 +432,8 @@ func scramble(r *rand.Rand, scale float64) Report {
 		rep.Disks = append(rep.Disks, Disk{Path: name, Total: v(), Free: v(), Inodes: v(), InodesFree: v(), ReadOnly: truth(), Meant: truth(), State: i == 0})
 		rep.Drives = append(rep.Drives, Drive{Name: name, WriteSeconds: v(), FlushSeconds: v(), Errors: v(), WornPercent: v(), Reserve: v(), State: i == 0})
 		rep.Ext4 = append(rep.Ext4, Ext4{Device: name, Errors: v(), LastError: time.Unix(r.Int64N(1<<33), 0)})
+		rep.Fans = append(rep.Fans, Fan{Name: name, RPM: v(), DrivePercent: v()})
+		rep.DriveTemperatures = append(rep.DriveTemperatures, DriveTemperature{Name: name, Celsius: v(), Critical: v()})
 		rep.Links = append(rep.Links, Link{Name: name, CarrierChanges: v(), Errors: v(), Packets: v(), Signal: v()})
 	}
 	return rep

@@ -49,6 +49,7 @@ type Monitor struct {
 	voltage       underVoltage
 	throttleCount Value // the throttling counter of an x86 processor in the last round
 	driveTimes    map[string]driveTimes
+	driveHeat     driveHeat
 	writeTries    map[string]*writeTry // by device
 	judge         *Judge
 
@@ -87,6 +88,7 @@ func New(cfg Config) *Monitor {
 		thresholds:      cfg.Thresholds,
 		measureRequests: make(chan chan struct{}),
 	}
+	m.driveHeat = newDriveHeat(m.files)
 	m.static = m.readStatic()
 	m.conditions = m.judge.Conditions()
 	return m
@@ -205,6 +207,8 @@ var collectors = []collector{
 	{"writes", (*Monitor).collectWrites},
 	{"temperature", (*Monitor).collectTemperature},
 	{"cooling", (*Monitor).collectCooling},
+	{"fans", (*Monitor).collectFans},
+	{"drive temperature", (*Monitor).collectDriveHeat},
 	{"under-voltage", (*Monitor).collectVoltage},
 	{"throttling", (*Monitor).collectThrottling},
 	{"links", (*Monitor).collectLinks},

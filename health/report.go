@@ -66,7 +66,10 @@ type Report struct {
 	Temperature Value `json:"temperature_celsius"`
 	// Cooling devices: fans, and the kernel's own limits on frequency.
 	Cooling []Cooling `json:"cooling,omitempty"`
-	Power   Power     `json:"power"`
+	Fans    []Fan     `json:"fans,omitempty"`
+	// DriveTemperatures may be a minute old, unless a drive is near its limit.
+	DriveTemperatures []DriveTemperature `json:"drive_temperatures,omitempty"`
+	Power             Power              `json:"power"`
 
 	// Links lists the network interfaces that have hardware.
 	Links []Link `json:"links,omitempty"`
@@ -199,6 +202,21 @@ type Cooling struct {
 	Type  string `json:"type"` // pwm-fan, cpufreq-cpu0, Processor
 	State Value  `json:"state"`
 	Max   Value  `json:"max"`
+}
+
+// Fan is a fan that tells its speed, such as that of a Pi 5. Source: hwmon.
+type Fan struct {
+	Name string `json:"name"` // "hwmon2"
+	RPM  Value  `json:"rpm"`
+	// DrivePercent is the speed that the kernel asks for, 0 to 100.
+	DrivePercent Value `json:"drive_percent"`
+}
+
+// DriveTemperature is the temperature of an NVMe, and the limit that the drive itself states. Source: hwmon.
+type DriveTemperature struct {
+	Name     string `json:"name"` // "nvme0n1"
+	Celsius  Value  `json:"celsius"`
+	Critical Value  `json:"critical_celsius"`
 }
 
 // Power holds the state of the power supply and its effects.

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -36,23 +37,30 @@ var (
 // maxSensors limits the work on a host with many sensors.
 const maxSensors = 32
 
-// findSensors adds the temperature sensors to the inventory, best first, and the voltage alarm of a Raspberry Pi.
+// findSensors adds the temperature sensors to the inventory, best first, and the fans and the voltage alarm of a Raspberry Pi.
 func (m *Monitor) findSensors() {
 	const hwmon = "/sys/class/hwmon/"
 	for _, dir := range m.files.list(hwmon) {
 		device := m.identifyDevice(hwmon + dir + "/name")
-		if device.name == "" {
+		switch device.name {
+		case "":
 			continue
-		}
-		if device.name == "rpi_volt" {
+		case "rpi_volt":
 			m.inventory.voltage = device
 			continue
+		case "pwmfan":
+			m.addFan(device, hwmon+dir, dir)
+			continue
+		case "nvme":
+			m.addDriveSensor(hwmon+dir, dir)
+			continue
 		}
-		for _, file := range m.files.list(hwmon + dir) {
-			if strings.HasPrefix(file, "temp") && strings.HasSuffix(file, "_input") {
-				m.addSensor(sensor{device: device, file: hwmon + dir + "/" + file})
+		_ = m.files.eachName(hwmon+dir, func(file []byte) bool { // A device that has disappeared has no sensors.
+			if bytes.HasPrefix(file, []byte("temp")) && bytes.HasSuffix(file, []byte("_input")) {
+				m.addSensor(sensor{device: device, file: hwmon + dir + "/" + string(file)})
 			}
-		}
+			return len(m.inventory.sensors) < maxSensors
+		})
 	}
 	const thermal = "/sys/class/thermal/"
 	for _, dir := range m.files.list(thermal) {

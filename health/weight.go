@@ -33,9 +33,11 @@ var conditionKinds = [...]conditionKind{
 	{ClockImplausible, "ci", 0, 5 * time.Minute},   // no certificate is valid in 1970
 	{FilesystemErrors, "fe", never, never},         // old: for a person
 	{CardWornOut, "cw", never, never},              // weeks of warning
+	{DiskHot, "dh", never, never},                  // DiskSlow and DiskErrors notice the effects
 	{UnderVoltage, "uv", never, never},             // it comes and goes with the load, which moves with the master
 	{Throttled, "th", never, never},                // slow is not broken
 	{Hot, "ht", never, never},
+	{FanStopped, "fs", never, never},
 	{MemoryPressure, "mp", never, never},       // systemd and the probe of the API notice the effects
 	{ClockNotSynchronized, "cs", never, never}, // normal in a LAN without internet
 	{ClockJumped, "cj", never, never},          // no decision depends on the wall clock
