@@ -84,11 +84,29 @@ func WithDropIns(main File, path string) (Files, error) {
 				return Files{}, err
 			}
 			files.DropIns = append(files.DropIns, file)
+			if err := files.checkLimits(); err != nil {
+				return Files{}, err
+			}
 		case !strings.HasPrefix(entry.Name(), "."):
 			files.Ignored = append(files.Ignored, path)
 		}
 	}
 	return files, nil
+}
+
+// checkLimits refuses more drop-ins than a small board can check.
+func (f Files) checkLimits() error {
+	size := 0
+	for _, dropIn := range f.DropIns {
+		size += len(dropIn.Text)
+	}
+	if len(f.DropIns) <= maxDropIns && size <= maxDropInBytes {
+		return nil
+	}
+	return &Error{
+		File: filepath.Dir(f.DropIns[0].Path),
+		Msg:  fmt.Sprintf("at most %d drop-ins with %d KiB in all are allowed: merge them, or move some out of this directory", maxDropIns, maxDropInBytes>>10),
+	}
 }
 
 func readDropIn(path string) (File, error) {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -192,5 +193,40 @@ func TestInDropIns(t *testing.T) {
 		if err != nil || strings.Join(got, " ") != want {
 			t.Errorf("%s: %q, %v", dropIn, got, err)
 		}
+	}
+}
+
+func TestDropInLimits(t *testing.T) {
+	for name, c := range map[string]struct {
+		count   int
+		text    string
+		refused bool
+	}{
+		"at the limits":   {maxDropIns, strings.Repeat("#", maxDropInBytes/maxDropIns), false},
+		"too many":        {maxDropIns + 1, "", true},
+		"many wrong keys": {200, strings.Repeat("wrong: 1\n", 6000), true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var dropIns []string
+			for i := range c.count {
+				dropIns = append(dropIns, strconv.Itoa(i)+".yaml", c.text)
+			}
+			path := install(t, k3sHost, dropIns...)
+			refusal := DropInDir(path) + ": at most 100 drop-ins with 128 KiB in all"
+			files, err := ReadFiles(path)
+			if (err != nil) != c.refused {
+				t.Fatalf("%d drop-ins were read: %v", len(files.DropIns), err)
+			}
+			if !c.refused {
+				if _, err := files.Parse(); err != nil {
+					t.Fatal(err)
+				}
+				// `config check --drop-in` must not pass what the agent would refuse.
+				_, err = files.Replace(File{Path: filepath.Join(DropInDir(path), "more.yaml")}).Parse()
+			}
+			if err == nil || !strings.HasPrefix(err.Error(), refusal) {
+				t.Errorf("got %v, want %s", err, refusal)
+			}
+		})
 	}
 }

@@ -12,6 +12,12 @@ import (
 // maxSize limits each file of the configuration, in bytes. reference.yaml has 11 KiB.
 const maxSize = 64 << 10
 
+// These limit the drop-ins together. A mistake takes a hundred times the memory of its text.
+const (
+	maxDropIns     = 100
+	maxDropInBytes = 128 << 10
+)
+
 // maxErrors limits how many mistakes are listed; the others are counted.
 const maxErrors = 50
 
@@ -48,6 +54,9 @@ func parse(r io.Reader, name string, hostname func() (string, error)) (*Config, 
 
 // decode reads one file after the other into the same configuration, and then checks the result as a whole.
 func (d *decoder) decode(files Files, hostname func() (string, error)) (*Config, error) {
+	if err := files.checkLimits(); err != nil {
+		return nil, err
+	}
 	c := defaults()
 	readable := true
 	isCandidate := false
