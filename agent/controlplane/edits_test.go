@@ -212,6 +212,7 @@ func TestEditedK3s(t *testing.T) {
 		{"cluster-cidr: 10.50.0.0/16,fd50::/56", true}, {"flannel-ipv6-masq: true", true}, {"cluster-domain: 'home.arpa'", true},
 		{"kube-apiserver-arg:\n- oidc-groups-claim=a,b\n- 'service-account-issuer=https://10.0.0.1:6443'\n- v=2", true},
 		{"service-node-port-range: 80-32767", true}, {"kube-controller-arg: [terminated-pod-gc-threshold=10]", true}, {"disable-scheduler: on", true},
+		{"supervisor-port: 9345", true}, {"helm-job-image: mirror.lan/helm:1", true}, {`helm-controller-arg: ['job-resources={"a":1,"b":2}', threads=1]`, true},
 		{"kube-scheduler-arg: [v=2]", false}, {"disable-network-policy: false", false}, {"write-kubeconfig-mode: '644'", false},
 	}
 	for seed := range uint64(60) {
@@ -237,6 +238,64 @@ func TestEditedK3s(t *testing.T) {
 		if got := Compare(own, theirs); len(got) > 0 {
 			t.Errorf("seed %d: after %q the standby finds %+v", seed, plan.Added, got)
 		}
+	}
+}
+
+// TestFlannelVariables: every k3s agent takes these from the server's environment, so a standby needs the master's.
+func TestFlannelVariables(t *testing.T) {
+	for _, c := range []struct {
+		name, master, standby string
+		blocks, copied        bool
+	}{
+		{"port and VNI", "K3S_FLANNEL_VXLAN_PORT='4789'\nK3S_FLANNEL_VXLAN_VNI=4096\n", "K3S_DEBUG=false", true, true},
+		{"direct routing", "K3S_FLANNEL_VXLAN_DIRECT_ROUTING=true\n", "", true, true},
+		{"the defaults", "K3S_FLANNEL_VXLAN_PORT=8472\n", "K3S_FLANNEL_VXLAN_VNI=1\n", false, false},
+		{"only on the standby", "", "K3S_FLANNEL_VXLAN_PORT=4789\n", true, false},
+		{"another value", "K3S_FLANNEL_VXLAN_VNI=2\n", "K3S_FLANNEL_VXLAN_VNI=3\n", true, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			const file = "/etc/k3s.service.env"
+			look := func(h *k3sHost, env string) Facts {
+				h.write(file, env)
+				unit := h.units["k3s.service"]
+				unit.EnvironmentFiles = []string{h.dir + file}
+				h.units["k3s.service"] = unit
+				facts, _ := NewInspector(h.cfg).Look(t.Context())
+				return facts
+			}
+			standby := newK3sHost(t)
+			theirs := look(newK3sHost(t), c.master)
+			own := look(standby, c.standby)
+			obstacles := Compare(own, theirs)
+			if slices.ContainsFunc(obstacles, func(o Obstacle) bool { return o.Blocks }) != c.blocks {
+				t.Fatalf("the standby finds %+v", obstacles)
+			}
+			advised := c.standby + "\n"
+			for _, o := range obstacles {
+				line, where, _ := strings.Cut(strings.TrimPrefix(o.Do, "write `"), "`")
+				if advised += line + "\n"; where != " at the end of "+standby.dir+file {
+					t.Errorf("the advice is %q", o.Do)
+				}
+			}
+			plan, err := k3s.Separate("/", "k3s.service", own.server, own.server.MissingSharedFlags(theirs.SharedK3sSettings())...)
+			if err != nil || plan.Empty() == c.copied {
+				t.Fatalf("the plan adds %q: %v", plan.Added, err)
+			}
+			if text := string(plan.Files[standby.dir+file]); c.copied && (!strings.HasPrefix(text, c.standby) || len(Compare(look(standby, text), theirs)) > 0) {
+				t.Errorf("the copy does not help:\n%s", text)
+			}
+			if copies, err := plan.Write("/"); err != nil || len(copies) > 0 {
+				t.Errorf("a file with a token is copied: %v, %v", copies, err)
+			}
+			if got := Compare(look(standby, advised), theirs); len(got) > 0 {
+				t.Errorf("after the advice the standby finds %+v", got)
+			}
+			for _, bad := range [][]string{{"1\nK3S_URL=https://pi9:6443"}, {""}, {"1", "2"}, nil} {
+				if got := own.server.MissingSharedFlags(map[string][]string{"K3S_FLANNEL_VXLAN_VNI": bad, "K3S_TOKEN": {"1"}}); got != nil {
+					t.Errorf("%q is copied as %q", bad, got)
+				}
+			}
+		})
 	}
 }
 

@@ -164,9 +164,7 @@ func (i *Inspector) checkK3s(ctx context.Context, execs map[string]systemd.Exec,
 	facts.server = server
 	facts.Settings = map[string]string{}
 	for _, flag := range k3s.Critical {
-		values := strings.Split(server.Get(flag), ",")
-		slices.Sort(values)
-		facts.Settings[flag] = strings.Join(slices.Compact(values), ",")
+		facts.Settings[flag] = server.Comparable(flag)
 	}
 	sort.SliceStable(out, func(i, j int) bool { return out[i].What < out[j].What })
 	return out
@@ -315,26 +313,10 @@ func settingDifferences(own, master Facts) []Obstacle {
 			continue
 		}
 		if ownKnown && masterKnown && ownValue != masterValue {
-			out = append(out, Obstacle{Blocks: true, What: fmt.Sprintf("k3s has %s %q here and %q on the master", flag, k3s.Truncated(ownValue), k3s.Truncated(masterValue)), Do: adviseSetting(own.server, flag, masterValue)})
+			out = append(out, Obstacle{Blocks: true, What: fmt.Sprintf("k3s has %s %q here and %q on the master", flag, k3s.Truncated(ownValue), k3s.Truncated(masterValue)), Do: k3s.AdviseSetting(own.server, flag, masterValue)})
 		}
 	}
 	return out
-}
-
-// adviseSetting returns the advice that gives a setting of the k3s server the master's value. A value with commas is a
-// list.
-func adviseSetting(server *k3s.Settings, flag, value string) string {
-	if value == "" && server != nil {
-		return "remove `" + flag + "` from " + server.From(flag)
-	}
-	if strings.Contains(value, ",") {
-		value = "[" + strings.ReplaceAll(value, ",", ", ") + "]"
-	}
-	const maxValueLength = 300 // nobody copies a longer value from a terminal
-	if len(value) > maxValueLength {
-		value = k3s.Truncated(value)
-	}
-	return k3s.AdviseServer(server, flag+": "+value)
 }
 
 // canCompareDNS reports whether a difference in k3s's cluster-dns between this host and the master should be reported.

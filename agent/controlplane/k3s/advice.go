@@ -19,6 +19,26 @@ func AdviseServer(server *Settings, line string) string {
 	return "write `" + line + "` into " + serverFileAdvice(server)
 }
 
+// AdviseSetting returns the advice that gives a setting of the k3s server a value, which is a result of
+// [Settings.Comparable].
+func AdviseSetting(server *Settings, flag, value string) string {
+	switch {
+	case isVariable(flag):
+		return adviseVariable(server, flag, value)
+	case value == "" && server != nil:
+		return "remove `" + flag + "` from " + server.From(flag)
+	case flagKinds[flag]&unsplit != 0:
+		value = "[" + value + "]"
+	case strings.Contains(value, ","):
+		value = "[" + strings.ReplaceAll(value, ",", ", ") + "]"
+	}
+	const maxValueLength = 300 // nobody copies a longer value from a terminal
+	if len(value) > maxValueLength {
+		value = Truncated(value)
+	}
+	return AdviseServer(server, flag+": "+value)
+}
+
 // AdviseMove returns the advice to move the settings that make `k3s agent` exit into the file that only the server
 // reads.
 func AdviseMove(server *Settings) string { return "move the lines into " + serverFileAdvice(server) }

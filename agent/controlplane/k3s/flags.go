@@ -30,7 +30,7 @@ var flagKinds = map[string]flagKind{
 	"secrets-encryption": serverOnly | boolean, "supervisor-metrics": serverOnly | boolean, "tls-san-security": serverOnly | boolean,
 
 	"cluster-cidr": serverOnly | list, "cluster-dns": serverOnly | list, "disable": serverOnly | list, "no-deploy": serverOnly | list,
-	"service-cidr": serverOnly | list, "tls-san": serverOnly | list,
+	"service-cidr": serverOnly | list, "tls-san": serverOnly | list, "etcd-snapshot-restrictions": serverOnly | list,
 	"etcd-arg": serverOnly | list | unsplit, "kube-apiserver-arg": serverOnly | list | unsplit, "kube-cloud-controller-arg": serverOnly | list | unsplit,
 	"kube-cloud-controller-manager-arg": serverOnly | list | unsplit, "kube-controller-arg": serverOnly | list | unsplit,
 	"kube-controller-manager-arg": serverOnly | list | unsplit, "kube-scheduler-arg": serverOnly | list | unsplit,
@@ -59,6 +59,7 @@ var defaults = map[string]string{
 	"disable-network-policy": "false", "embedded-registry": "false", "secrets-encryption": "false",
 	"flannel-external-ip": "false", "flannel-ipv6-masq": "false", "secrets-encryption-provider": "aescbc", "supervisor-metrics": "false",
 	"disable-apiserver": "false", "disable-controller-manager": "false", "disable-scheduler": "false", "service-node-port-range": "30000-32767", "servicelb-namespace": "kube-system",
+	"K3S_FLANNEL_VXLAN_DIRECT_ROUTING": "false", "K3S_FLANNEL_VXLAN_PORT": "8472", "K3S_FLANNEL_VXLAN_VNI": "1",
 }
 
 // environmentFlags maps each environment variable to the flag whose value it supplies if the flag is not given.

@@ -2,9 +2,10 @@ package k3s
 
 import "testing"
 
-// TestFlagsOfNewerServers: the keys that k3s 1.36 has for its server alone end its agent, and its variables are read.
+// TestFlagsOfNewerServers: the keys that k3s 1.37 has for its server alone end its agent, and its variables are read.
 func TestFlagsOfNewerServers(t *testing.T) {
-	for _, flag := range []string{"write-kubeconfig-name", "supervisor-port", "apiserver-port", "apiserver-bind-address", "helm-controller-arg", "etcd-snapshot-reconcile-interval"} {
+	for _, flag := range []string{"write-kubeconfig-name", "supervisor-port", "apiserver-port", "apiserver-bind-address", "helm-controller-arg", "etcd-snapshot-reconcile-interval",
+		"etcd-snapshot-restrictions"} {
 		s, err := Read(host(t, map[string]string{own: flag + ": 1\n"}), run("agent"))
 		if err != nil {
 			t.Fatal(err)

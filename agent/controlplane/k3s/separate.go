@@ -21,6 +21,8 @@ type Plan struct {
 	Moved  []string          // the settings that made `k3s agent` exit, with their old place
 	Added  []string          // the new lines, with their file
 	Reload bool              // systemd must read its units again
+
+	envFile string // the one of Files that only gets more lines; a copy of it would keep its token after an uninstall
 }
 
 // Empty reports whether nothing has to change.
@@ -62,6 +64,12 @@ func Separate(root, unit string, server *Settings, wanted ...FlagValue) (Plan, e
 	}
 	textBefore := serverText
 	for _, want := range wanted {
+		if isVariable(want.Flag) {
+			if err := p.addVariable(root, server, want); err != nil {
+				return p, err
+			}
+			continue
+		}
 		isNodeFlag := flagKinds[want.Flag]&serverOnly == 0
 		if isNodeFlag {
 			if err := p.addForNode(root, want); err != nil {

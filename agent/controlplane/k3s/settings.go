@@ -5,7 +5,7 @@
 // with the place that sets each of them. A [Plan] lists changes to the configuration files. Only
 // [Plan.Write], [RoundImageTimes] and [DrainPodLogs] change the host. root is "/" except in tests.
 //
-// The rules are those of k3s (pkg/configfilearg and pkg/cli/cmds there, read up to 1.32). The
+// The rules are those of k3s (pkg/configfilearg and pkg/cli/cmds there, read up to 1.37.4). The
 // values of a file become flags in front of the unit's own arguments. Lists are joined; of a
 // single value the last one counts. An environment variable counts only if its flag is not
 // given at all.
@@ -48,6 +48,7 @@ type Settings struct {
 	file           string // the configuration file, as it is named
 	flags          map[string][]setting
 	env            map[string]setting
+	envFile        string   // the unit's last EnvironmentFile=, which overrides the others; "" = there is none
 	args           []string // after the command
 	readsNodeFiles bool     // a server with its own file reads the files of the node as well
 }
@@ -61,6 +62,9 @@ func Read(root string, command systemd.Exec) (*Settings, error) {
 	s := &Settings{file: ConfigFile, flags: map[string][]setting{}}
 	var errs []error
 	s.env, errs = unitEnvironment(root, command)
+	if files := command.EnvironmentFiles; len(files) > 0 && !strings.ContainsAny(files[len(files)-1], "*?[") {
+		s.envFile = files[len(files)-1]
+	}
 	args := s.expand(command.Args)
 	namedFile := s.namedConfigFile(args)
 	if i := slices.IndexFunc(args, func(a string) bool { return a == Server || a == Agent }); i >= 0 {
@@ -181,6 +185,10 @@ func (s *Settings) InConfigFile(flag string) bool {
 // lastValue returns the value in force of a flag that is not a list: the last one that is given, or else that of the
 // flag's environment variable.
 func (s *Settings) lastValue(flag string) (setting, bool) {
+	if isVariable(flag) {
+		v, isSet := s.env[flag]
+		return v, isSet
+	}
 	if all := s.flags[flag]; len(all) > 0 {
 		return all[len(all)-1], true
 	}

@@ -19,10 +19,11 @@ import (
 
 // Critical lists the settings that must be the same on all servers: those for which k3s itself refuses a second
 // server (CriticalControlArgs), and those with which a server changes, deletes or leaves out parts of the cluster.
-var Critical = []string{"cluster-cidr", "cluster-dns", "cluster-domain", "disable", "disable-cloud-controller", "disable-helm-controller", "disable-kube-proxy",
+var Critical = append([]string{"cluster-cidr", "cluster-dns", "cluster-domain", "disable", "disable-cloud-controller", "disable-helm-controller", "disable-kube-proxy",
 	"disable-network-policy", "egress-selector-mode", "embedded-registry", "flannel-backend", "flannel-external-ip", "flannel-ipv6-masq", "secrets-encryption",
 	"secrets-encryption-provider", "service-cidr", "supervisor-metrics", "default-local-storage-path", "disable-apiserver", "disable-controller-manager",
-	"disable-scheduler", "service-node-port-range", "servicelb-namespace", "system-default-registry"}
+	"disable-scheduler", "service-node-port-range", "servicelb-namespace", "system-default-registry", "supervisor-port", "helm-controller-arg", "helm-job-image"},
+	clusterVariables...)
 
 // programArgs lists the settings that hand flags to the programs of the control plane.
 var programArgs = []string{"kube-apiserver-arg", "kube-controller-arg", "kube-controller-manager-arg", "kube-scheduler-arg", "kube-cloud-controller-arg", "kube-cloud-controller-manager-arg"}
@@ -34,6 +35,7 @@ func (s *Settings) Shared() map[string][]string {
 	for _, flag := range slices.Concat(Critical, programArgs) {
 		switch {
 		case s.From(flag) == "":
+		case isVariable(flag) && s.command == Agent: // the server's value replaces it
 		case flagKinds[flag]&list != 0:
 			out[flag] = s.All(flag)
 		default:
@@ -43,18 +45,30 @@ func (s *Settings) Shared() map[string][]string {
 	return out
 }
 
+// Comparable returns the value of a setting of [Critical] in a form that does not depend on the order of a list.
+func (s *Settings) Comparable(flag string) string {
+	values := strings.Split(s.Get(flag), ",")
+	if flagKinds[flag]&unsplit != 0 {
+		values = s.All(flag)
+		for i, value := range values {
+			values[i] = strconv.Quote(value)
+		}
+	}
+	slices.Sort(values)
+	return strings.Join(slices.Compact(values), ",")
+}
+
 // MissingSharedFlags returns the values that must be added to this k3s server's configuration, as YAML, so that it has
 // the master's cluster-wide settings. master is the result of [Settings.Shared] there. A flag that is set to another
 // value here is left as it is, and `relevo status` reports the difference. The exceptions are the lists `disable` and
-// kube-*-arg, which get the master's values in addition.
+// *-arg, which get the master's values in addition.
 func (s *Settings) MissingSharedFlags(master map[string][]string) (out []FlagValue) {
-	// The master's settings come from the network, so accept only the flags that Shared would return. received has just
-	// their names, for that filter.
-	received := &Settings{flags: map[string][]setting{}}
-	for flag := range master {
-		received.flags[flag] = []setting{{from: "the master"}}
-	}
-	for _, flag := range slices.Sorted(maps.Keys(received.Shared())) {
+	// The master's settings come from the network, so accept only the flags that Shared would return.
+	for _, flag := range slices.Sorted(slices.Values(slices.Concat(Critical, programArgs))) {
+		if isVariable(flag) {
+			out = append(out, s.missingVariable(flag, master[flag])...)
+			continue
+		}
 		var missing []string
 		for _, value := range master[flag] {
 			if !slices.Contains(s.All(flag), value) && value != s.Get(flag) {
@@ -99,7 +113,7 @@ func (s *Settings) Programs() map[string]flags.List {
 
 // nodeFlags lists the settings that describe the node itself, and that both the k3s server and the k3s agent know.
 var nodeFlags = []string{"container-runtime-endpoint", "data-dir", "default-runtime", "docker", "flannel-conf", "flannel-iface", "kube-proxy-arg", "kubelet-arg",
-	"node-external-ip", "node-ip", "node-label", "node-name", "node-taint", "pause-image", "prefer-bundled-bin", "private-registry", "protect-kernel-defaults",
+	"apiserver-lb-policy", "node-external-ip", "node-ip", "node-label", "node-name", "node-taint", "pause-image", "prefer-bundled-bin", "private-registry", "protect-kernel-defaults",
 	"resolv-conf", "selinux", "snapshotter", "with-node-id"}
 
 // NodeArgsAndEnv returns the arguments and environment variables with which this unit configures its node. The unit for
@@ -114,7 +128,8 @@ func (s *Settings) NodeArgsAndEnv() (args []string, env map[string]string) {
 		}
 	}
 	for name, v := range s.env {
-		if slices.Contains(nodeFlags, environmentFlags[name]) || strings.HasPrefix(name, "CONTAINERD_") || strings.HasSuffix(strings.ToUpper(name), "_PROXY") {
+		isOfNode := strings.HasPrefix(name, "CONTAINERD_") || strings.HasPrefix(name, "K3S_P2P_")
+		if slices.Contains(nodeFlags, environmentFlags[name]) || isOfNode || strings.HasSuffix(strings.ToUpper(name), "_PROXY") {
 			env[name] = v.text
 		}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // Write creates the links and files of a plan below root, and keeps a copy of each replaced file beside it. It returns
-// the base name of each copy, by the path of the file; "" = the file is new.
+// the base name of each copy, by the path of the file; "" = there is none.
 func (p Plan) Write(root string) (copies map[string]string, err error) {
 	for path, wantTarget := range p.Links {
 		full := filepath.Join(root, path)
@@ -28,7 +28,12 @@ func (p Plan) Write(root string) (copies map[string]string, err error) {
 	}
 	copies = map[string]string{}
 	for _, path := range p.Paths() {
-		if copies[path], err = replaceKeepingCopy(filepath.Join(root, path), p.Files[path]); err != nil {
+		if path == p.envFile {
+			err = durable.Replace(filepath.Join(root, path), p.Files[path], 0o600)
+		} else {
+			copies[path], err = replaceKeepingCopy(filepath.Join(root, path), p.Files[path])
+		}
+		if err != nil {
 			return copies, err
 		}
 	}
