@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,7 +31,7 @@ func TestAnsible(t *testing.T) {
 	n1, n2, n3, n4, card := c.nodes[0], c.nodes[1], c.nodes[2], c.nodes[3], c.nodes[4]
 	c.kube, err = c.lab.InstallKube(within(t, 5*time.Minute), c.hostsOf(n1, n2, n4, card)...)
 	ok(t, err)
-	p := newPlaybook(t, c, "units", n1, n2)
+	p := newPlaybook(t, c, hosts.NewestAnsible, "units", n1, n2)
 	p.list(t, "n3", n3, "relevo_candidate=false")
 	ok(t, c.lab.Boot(within(t, 2*time.Minute), all[:3]...))
 	ok(t, n1.WaitUnit(stepContext(t), "kube-apiserver.service", "active"))
@@ -48,7 +49,12 @@ func TestAnsible(t *testing.T) {
 		ok(t, n4.Boot(stepContext(t)))
 		p.list(t, "n4", n4, "")
 		p.preview(t)
+		// A voter may create no token, wherever the inventory has it.
+		inventory := p.inventory
+		p.inventory = slices.Concat(inventory[2:], inventory[:2])
+		p.play(t, 0, "ok: [n4 -> n1", "--check")
 		p.converge(t, "--limit", "n4")
+		p.inventory = inventory
 		p.checkStandbys(t, 2)
 	})
 
@@ -61,7 +67,9 @@ func TestAnsible(t *testing.T) {
 
 		p.set("lease_ttl", "14s")
 		p.interrupt(t, n2, "grep -q 14s /etc/relevo/relevo.d/*.yaml")
+		p.serial = 2
 		p.converge(t)
+		p.serial = 0
 		p.checkTurns(t, "n1")
 
 		pid := n1.must(t, "systemctl show -P MainPID relevo")
@@ -100,7 +108,7 @@ func TestAnsible(t *testing.T) {
 	})
 }
 
-// TestAnsibleK3s lets the role deploy k3s. n1, which leads that, has to reboot for the memory cgroup.
+// TestAnsibleK3s lets the role deploy k3s, from an inventory of addresses. n1, which leads that, has to reboot for the memory cgroup.
 func TestAnsibleK3s(t *testing.T) {
 	t.Parallel()
 	debFile(t, version)
@@ -113,13 +121,17 @@ func TestAnsibleK3s(t *testing.T) {
 	c.startAudit(hosts.K3sUnit)
 	_, ofServer := hosts.K3sHere()
 	n1.k3sSettings(t, ofServer)
-	p := newPlaybook(t, c.cluster, "k3s", n1, n2, n3)
+	p := newPlaybook(t, c.cluster, hosts.NewestAnsible, "k3s")
+	for _, n := range []*node{n1, n2, n3} {
+		p.list(t, n.IP.String(), n, "")
+	}
 	p.vars["relevo_k3s_args"] = []string{"--no-switchover"}
 
 	p.step("deploy", func(t *testing.T) {
 		p.preview(t)
 		p.converge(t)
 		n1.must(t, "test -e /boot/firmware/cmdline.txt.before-relevo")
+		n2.types(t, "members --self", 0, "This host is n2 in the cluster home")
 		p.checkStandbys(t, 2)
 	})
 	if t.Failed() {
@@ -141,10 +153,10 @@ func TestAnsibleK3s(t *testing.T) {
 
 	p.step("a new card at the first host's address", func(t *testing.T) {
 		p.powerOff(n1)
-		p.insertCard(t, card, n1)
+		p.insertCard(t, card, n1, "relevo_node=n1")
 		ok(t, card.BarePi(stepContext(t), true))
 		n2.waitPrints(t, "relevo status -o json", "If it has a new card")
-		p.converge(t, "-e", "relevo_replace=n1")
+		p.converge(t, "-e", "relevo_replace="+card.IP.String())
 		card.must(t, "systemctl is-active k3s-agent")
 		p.checkStandbys(t, 2)
 		p.checkJournals(t)
@@ -173,7 +185,7 @@ func TestAnsibleAdopts(t *testing.T) {
 	before := c.startWriterTo("127.0.0.1", n1, "before")
 	before.waitFor(t, 3, time.Minute)
 	before.end()
-	p := newPlaybook(t, c.cluster, "k3s", n1, n2, n3)
+	p := newPlaybook(t, c.cluster, hosts.OldestAnsible, "k3s", n1, n2, n3)
 	p.write()
 
 	p.step("adopt", func(t *testing.T) {
@@ -188,13 +200,14 @@ func TestAnsibleAdopts(t *testing.T) {
 		ok(t, card.Shutdown(stepContext(t)))
 		p.powerOff(n1)
 		n2.waitPrints(t, "relevo lost n1 2>&1", "n1 counts as off")
-		p.insertCard(t, card, n1)
+		p.insertCard(t, card, n1, "")
 		p.converge(t, "-e", "relevo_replace=n1")
 		p.checkStandbys(t, 2)
 	})
 }
 
-// TestAnsibleUpgrade lets the role take over a cluster of the latest release that was set up by hand.
+// TestAnsibleUpgrade lets the role take over a cluster of the latest release that was set up by hand. The play has
+// `serial: 1`, so the master's batch is the first.
 func TestAnsibleUpgrade(t *testing.T) {
 	t.Parallel()
 	debFile(t, version)
@@ -202,10 +215,69 @@ func TestAnsibleUpgrade(t *testing.T) {
 	ok(t, err)
 	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{Kube: true, SSH: true})}
 	c.setUp(options{ttl: longLease}, old)
-	p := newPlaybook(t, c, "units", c.nodes...)
+	p := newPlaybook(t, c, hosts.OldestAnsible, "units", c.nodes...)
+	p.serial = 1
 	p.write()
 	p.preview(t)
 	p.converge(t)
 	p.checkTurns(t, "n1")
 	c.waitReady(time.Minute, "n1", 1)
+}
+
+// TestAnsibleRefuses makes one mistake at a time on new hosts. --check and the real run have to refuse it alike, and
+// change nothing. Without a mistake the hosts get relevo from their apt repository, one after the other.
+func TestAnsibleRefuses(t *testing.T) {
+	t.Parallel()
+	deb, err := os.ReadFile(debFile(t, version))
+	ok(t, err)
+	c := &cluster{t: t, lab: hosts.NewLab(t, hosts.Options{SSH: true})}
+	all, err := c.lab.AddHosts(t.Context(), "n1", "n2")
+	ok(t, err)
+	ok(t, c.lab.Boot(within(t, 2*time.Minute)))
+	n1 := &node{all[0]}
+	n2 := &node{all[1]}
+	c.nodes = []*node{n1, n2}
+	p := newPlaybook(t, c, hosts.NewestAnsible, "k3s")
+	for _, n := range c.nodes {
+		p.list(t, n.IP.String(), n, "")
+		n.must(t, "find /etc/apt -name '*.list' -delete -o -name '*.sources' -delete; mkdir /srv/apt")
+	}
+	before := p.state(t)
+	for _, mistake := range []struct{ vars, says string }{
+		{"relevo_node=Pi_1", "a name has up to 63"},
+		{"relevo_node=raspberrypi", "which is also the name of " + n2.IP.String()},
+		{"relevo_cluster=My_Home", "only a-z, 0-9 and -"},
+		{"relevo_vip=" + n2.IP.String(), n2.IP.String() + " is in use"},
+		{"relevo_vip=192.0.2.100", "relevo_vip: 192.0.2.100 "},
+		{"relevo_version=7.0.0", "Could not find or access"},
+		{"relevo_package_dir=", "Unable to locate package relevo"},
+		{`{"relevo_settings": {"lease_tl": "9s"}}`, "did you mean lease_ttl?"},
+		{`{"relevo_k3s_args": ["--votr", "n2"]}`, "--votr"},
+	} {
+		p.step(mistake.vars, func(t *testing.T) {
+			p.core = hosts.NewestAnsible
+			p.play(t, playFailed, mistake.says, "-e", mistake.vars, "--check")
+			p.core = hosts.OldestAnsible
+			p.play(t, playFailed, mistake.says, "-e", mistake.vars)
+			p.checkState(t, before)
+		})
+	}
+
+	p.step("no mistake", func(t *testing.T) {
+		for _, n := range c.nodes {
+			ok(t, n.WriteFile(stepContext(t), "/srv/apt/relevo.deb", deb, 0o644))
+			n.must(t, `cd /srv/apt; echo 'deb [trusted=yes] copy:/srv/apt ./' >/etc/apt/sources.list
+				{ dpkg-deb --field relevo.deb; stat --format 'Filename: ./%n' relevo.deb; stat --format 'Size: %s' relevo.deb
+				echo "SHA256: $(sha256sum <relevo.deb | cut -c -64)"; } >Packages`)
+		}
+		p.core = hosts.NewestAnsible
+		p.serial = 1
+		p.vars["relevo_package_dir"] = ""
+		p.vars["relevo_control_plane"] = "units"
+		p.vars["relevo_candidate"] = false
+		p.vars["relevo_require_failover"] = false
+		p.preview(t)
+		p.converge(t)
+		n2.types(t, "members --self", 0, "This host is n2 in the cluster home")
+	})
 }

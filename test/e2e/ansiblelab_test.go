@@ -25,6 +25,8 @@ import (
 type playbook struct {
 	*cluster
 	dir       string
+	core      hosts.Ansible
+	serial    int // of the play; 0 = none
 	inventory []inventoryHost
 	vars      map[string]any // they override those of the example
 	writer    *writer
@@ -38,16 +40,16 @@ type inventoryHost struct {
 }
 
 var (
-	anyToken  = regexp.MustCompile(`([0-9A-Z]{8}-){3,}[0-9A-Z]{8}`)
-	recapLine = regexp.MustCompile(`(?m)^\S+ +: ok=\d+ +changed=(\d+).*$`)
+	anyToken    = regexp.MustCompile(`([0-9A-Z]{8}-){3,}[0-9A-Z]{8}`)
+	deprecation = regexp.MustCompile(`(?s)\[DEPRECATION WARNING\].{0,400}`)
+	recapLine   = regexp.MustCompile(`(?m)^\S+ +: ok=\d+ +changed=(\d+).*$`)
 )
 
-func newPlaybook(t *testing.T, c *cluster, controlPlane string, nodes ...*node) *playbook {
-	ok(t, hosts.InstallAnsible(t.Context(), os.Stderr))
+func newPlaybook(t *testing.T, c *cluster, core hosts.Ansible, controlPlane string, nodes ...*node) *playbook {
 	dir, err := os.MkdirTemp("", "ansible") // The name of a test is too long for the sockets of SSH.
 	ok(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	p := &playbook{cluster: c, dir: dir, vars: map[string]any{
+	p := &playbook{cluster: c, dir: dir, core: core, vars: map[string]any{
 		"relevo_control_plane": controlPlane,
 		"relevo_vip":           hosts.VIP,
 		"relevo_settings":      map[string]any{"lease_ttl": longLease.String(), "candidate": map[string]any{"rehearsal": map[string]any{"every": "off"}}},
@@ -91,19 +93,43 @@ func (p *playbook) list(t *testing.T, name string, n *node, vars string) {
 	p.inventory = append(p.inventory, entry)
 }
 
-// start starts ansible-playbook. end waits for it, or with kill ends it at once, and returns its output and exit code.
-func (p *playbook) start(t *testing.T, args ...string) (end func(kill bool) (string, int)) {
+// command returns the command of the manual.
+func (p *playbook) command(t *testing.T) []string {
+	command, err := p.core(t.Context(), os.Stderr)
+	ok(t, err)
+	if other := os.Getenv("RELEVO_TEST_ANSIBLE"); other != "" {
+		command = []string{other}
+	}
+	return append(command, strings.Fields(manualLines(t, "ansible.md", "Ansible")[0])[1:]...)
+}
+
+// writeFiles edits the example's two files.
+func (p *playbook) writeFiles(t *testing.T) {
 	inventory := "[relevo]\n"
 	for _, h := range p.inventory {
 		inventory += fmt.Sprintf("%s ansible_host=%s %s\n", h.name, h.node.IP, h.vars)
 	}
 	ok(t, os.WriteFile(p.dir+"/inventory.ini", []byte(inventory), 0o600))
+	site, err := os.ReadFile(p.dir + "/site.yml")
+	ok(t, err)
+	site, _, _ = bytes.Cut(site, []byte("  serial:"))
+	if p.serial > 0 {
+		site = fmt.Appendf(site, "  serial: %d\n", p.serial)
+	}
+	ok(t, os.WriteFile(p.dir+"/site.yml", site, 0o600))
+}
+
+// start starts ansible-playbook. end waits for it, or with kill ends it at once, and returns its output and exit code.
+func (p *playbook) start(t *testing.T, args ...string) (end func(kill bool) (string, int)) {
+	p.writeFiles(t)
 	vars, err := json.Marshal(p.vars)
 	ok(t, err)
 	// A connection to a host that has lost its power since must not be used again.
 	sockets, err := os.MkdirTemp(p.dir, "")
 	ok(t, err)
-	cmd := exec.CommandContext(within(t, 15*time.Minute), "ansible-playbook", append([]string{"-vvv", "-i", "inventory.ini", "site.yml", "-e", string(vars)}, args...)...)
+	command := slices.Concat(p.command(t), []string{"-vvv", "-e", string(vars)}, args)
+	cmd := exec.CommandContext(within(t, 15*time.Minute), command[0], command[1:]...)
+	cmd.Stdin = strings.NewReader(hosts.SudoPassword + "\n")
 	cmd.Dir = p.dir
 	cmd.Env = []string{
 		"PATH=" + os.Getenv("PATH"), "HOME=" + p.dir, "LC_ALL=C.UTF-8", "ANSIBLE_HOME=" + p.dir, "ANSIBLE_LOCAL_TEMP=" + p.dir, "ANSIBLE_NOCOLOR=1",
@@ -114,7 +140,7 @@ func (p *playbook) start(t *testing.T, args ...string) (end func(kill bool) (str
 	}
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Without a terminal, the password is read from the standard input.
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second
 	begin := time.Now()
@@ -129,6 +155,9 @@ func (p *playbook) start(t *testing.T, args ...string) (end func(kill bool) (str
 			strings.Join(recapLine.FindAllString(text, -1), "\n"))
 		if token := anyToken.FindString(text); token != "" {
 			t.Errorf("it has printed the token %s", token)
+		}
+		if warning := deprecation.FindString(text); warning != "" {
+			t.Errorf("a later ansible-core will refuse the role: %s", warning)
 		}
 		return text, code
 	}
@@ -195,7 +224,7 @@ func (p *playbook) state(t *testing.T) map[string]string {
 	all := map[string]string{}
 	for _, h := range p.inventory {
 		if h.node.On() {
-			all[h.name] = h.node.must(t, `find /usr/bin/relevo /etc/relevo/relevo.yaml /etc/relevo/relevo.d /etc/relevo/pki/node.crt -type f -printf '%p %C@\n' 2>/dev/null | sort
+			all[h.name] = h.node.must(t, `find /usr/bin/relevo /etc/relevo/relevo.yaml /etc/relevo/relevo.d /etc/relevo/pki/node.crt /etc/rancher/k3s /var/cache/relevo-ansible -type f -printf '%p %C@\n' 2>/dev/null | sort
 				systemctl show -P MainPID relevo`)
 		}
 	}
@@ -269,11 +298,12 @@ func (p *playbook) checkStandbys(t *testing.T, want int) {
 	p.nodes[2].waitPrints(t, `relevo status -o json | grep -o '"ready": *true' | wc -l`, fmt.Sprint(want))
 }
 
-// insertCard boots a new host with the address of a dead one, and its line in the inventory.
-func (p *playbook) insertCard(t *testing.T, card, dead *node) {
+// insertCard boots a new host with the address of a dead one, and its name in the inventory.
+func (p *playbook) insertCard(t *testing.T, card, dead *node, vars string) {
 	ok(t, card.Readdress(stepContext(t), dead.IP))
 	ok(t, card.Boot(stepContext(t)))
-	p.list(t, dead.Name, card, "")
+	i := slices.IndexFunc(p.inventory, func(h inventoryHost) bool { return h.node == dead })
+	p.list(t, p.inventory[i].name, card, vars)
 	// The owner's machine remembers the hardware address of the dead host for a while.
 	ok(t, hosts.Until(within(t, 2*time.Minute), "sshd on the new card", func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)

@@ -46,7 +46,7 @@ func prepare(ctx context.Context) (path []string, err error) {
 			"apt-ftparchive": "apt-utils", "gpg": "gpg", "gpg-agent": "gpg-agent", "gpgv": "gpgv"}); err != nil {
 			return err
 		}
-		if err := hosts.InstallAnsible(ctx, out); err != nil {
+		if _, err := hosts.OldestAnsible(ctx, out); err != nil {
 			return err
 		}
 		if err := hosts.Install(ctx, out, map[string]string{"ansible-lint": "ansible-lint"}); err != nil {
@@ -80,6 +80,9 @@ func download(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	if _, err := hosts.Kubectl(ctx, out); err != nil {
+		return err
+	}
+	if _, err := hosts.NewestAnsible(ctx, out); err != nil {
 		return err
 	}
 	return hosts.PrepareRegistry(ctx, out)

@@ -6,7 +6,7 @@ relevo_settings: {}
 
 relevo_hosts: "{{ groups['relevo'] | default([]) }}"
 relevo_cluster: home
-relevo_node: "{{ inventory_hostname_short | lower }}"
+relevo_node: "{{ (relevo_host_name if inventory_hostname is match('[0-9.]+$|.*:') else inventory_hostname).split('.')[0] | lower }}"
 relevo_vip: ""
 
 relevo_control_plane: k3s

@@ -5,8 +5,6 @@
 # With JSON it creates no token.
 - name: Create the cluster on the first host
   ansible.builtin.command:
-    argv: >-
-      {{ ['relevo', 'init', '--yes', '--output', 'json', '--cluster', relevo_cluster, '--node', relevo_node]
-         + (['--vip', relevo_vip] if relevo_vip else []) }}
+    argv: "{{ ['relevo', 'init', '--yes'] + relevo_init_args }}"
   changed_when: true
   when: inventory_hostname in relevo_founders and not ansible_check_mode

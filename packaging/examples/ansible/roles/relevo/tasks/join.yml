@@ -24,7 +24,7 @@
           {{ 'That member is alive at ' ~ relevo_namesakes[0].address ~ ': switch it off, or set another relevo_node.'
              if relevo_name_lives else
              'If the old host is unplugged for good, replace it with `-e relevo_replace=' ~ inventory_hostname ~ '`.' }}
-      when: relevo_name_lives or (relevo_namesakes and not relevo_replaces)
+      when: relevo_name_lives or (relevo_namesakes | length > 0 and not relevo_replaces)
 
     - name: Wait for a master, since the dead host may have the newest data
       ansible.builtin.command: relevo status --output json
@@ -64,7 +64,7 @@
         - name: Report what becomes of the old host's services
           ansible.builtin.debug:
             msg: "{{ relevo_token.stderr_lines }}"
-          when: relevo_token.rc | default(1) == 0 and relevo_token.stderr
+          when: relevo_token.rc | default(1) == 0 and relevo_token.stderr | length > 0
 
         - name: Run relevo join
           ansible.builtin.command:
@@ -91,7 +91,8 @@
           register: relevo_heard
           until: >-
             relevo_heard.rc == 0
-            and (relevo_heard.stdout | from_json).members | selectattr('node', 'eq', relevo_node) | selectattr('status', 'eq', 'alive') | list
+            and (relevo_heard.stdout | from_json).members | selectattr('node', 'eq', relevo_node) | selectattr('status', 'eq', 'alive')
+            | list | length > 0
           retries: 60
           delay: 2
           changed_when: false

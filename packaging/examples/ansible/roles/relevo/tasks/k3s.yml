@@ -18,10 +18,10 @@
       delay: 5
       check_mode: false
       changed_when: ansible_check_mode and relevo_plan.rc == 0 and (relevo_plan.stdout | from_json).steps | length > 0
-      when: not (ansible_check_mode and relevo_joiners)
+      when: not (ansible_check_mode and relevo_outsiders | intersect(ansible_play_hosts))
 
     - name: Carry the plan out
-      when: not ansible_check_mode and (relevo_plan.stdout | from_json).steps
+      when: not ansible_check_mode and (relevo_plan.stdout | from_json).steps | default([], true) | length > 0
       block:
         # The deployment may reboot this host, and then goes on without the command.
         - name: Run relevo deploy k3s
@@ -54,7 +54,7 @@
                 msg:
                   - "{{ relevo_deployed.stderr | default('') }}"
                   - "{{ (relevo_job.stdout | from_json).job.error | default('') }}"
-              when: relevo_rest.rc != 0 or (relevo_rest.stdout | from_json).steps
+              when: relevo_rest.rc != 0 or (relevo_rest.stdout | from_json).steps | default([], true) | length > 0
 
         - name: Report the warnings of the deployment
           ansible.builtin.debug:

@@ -2,6 +2,12 @@
 - name: Look at the hosts
   ansible.builtin.import_tasks: survey.yml
 
+- name: Try the changes
+  ansible.builtin.import_tasks: trial.yml
+
+- name: Stop after a refusal
+  ansible.builtin.import_tasks: all-well.yml
+
 - name: Prepare the hosts on which no agent works
   when: relevo_idle or ansible_check_mode
   block:
@@ -33,7 +39,7 @@
   when: ansible_check_mode and not relevo_members
 
 - name: Complete the cluster
-  when: relevo_members or not ansible_check_mode
+  when: relevo_members | length > 0 or not ansible_check_mode
   block:
     - name: Stop after a failure
       ansible.builtin.import_tasks: all-well.yml
@@ -47,16 +53,22 @@
       check_mode: false
       changed_when: false
       failed_when: false
-      when: relevo_leads and (relevo_joiners or relevo_control_plane == 'k3s')
+      when: relevo_leads and (relevo_joiners | length > 0 or relevo_control_plane == 'k3s')
 
+    # Only a candidate may do that, or the host of `relevo init`, which comes first in the inventory.
     - name: Choose the member that creates tokens and deploys, if possible one with a quorum
       ansible.builtin.set_fact:
-        relevo_contact: "{{ (relevo_quorate | map(attribute='item') | list + relevo_members + relevo_founders) | first }}"
+        relevo_contact: >-
+          {{ ((relevo_candidates | select('in', relevo_quorate) | list + relevo_candidates) | map(attribute='item') | list
+              + relevo_members + relevo_founders) | first }}
         relevo_had_master: "{{ relevo_quorate | map(attribute='stdout') | map('from_json') | selectattr('term') | list | length > 0 }}"
       run_once: true  # noqa run-once
       vars:
+        relevo_told: "{{ relevo_statuses.results | selectattr('stdout', 'defined') | list }}"
         relevo_quorate: >-
-          {{ relevo_statuses.results | selectattr('stdout', 'defined') | selectattr('stdout', 'search', '"have_quorum": *true') | list }}
+          {{ relevo_told | selectattr('stdout', 'search', '"have_quorum": *true') | list }}
+        relevo_candidates: >-
+          {{ relevo_told | selectattr('stdout', 'search', '"role": *"(master|standby)"') | list }}
 
     - name: Add hosts
       ansible.builtin.include_tasks: join.yml
@@ -66,7 +78,7 @@
     - name: Deploy k3s
       ansible.builtin.include_tasks: k3s.yml
       when:
-        - relevo_control_plane == 'k3s'
+        - relevo_control_plane == 'k3s' and relevo_last_batch
         - relevo_had_master or not relevo_hosts | difference(relevo_members + relevo_reached)
 
     - name: Upgrade and configure the running agents
@@ -82,7 +94,7 @@
   changed_when: false
   failed_when: false
   when:
-    - relevo_require_failover | bool
+    - relevo_require_failover | bool and relevo_last_batch
     - not relevo_outsiders | difference(relevo_reached)
 
 - name: Report a cluster that would not survive its master

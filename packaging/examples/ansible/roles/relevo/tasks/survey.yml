@@ -16,6 +16,7 @@
     dpkg --print-architecture
     systemctl show --property=ActiveState --value relevo.service
     hostname --all-ip-addresses
+    hostname
     sha1sum /etc/relevo/relevo.d/{{ relevo_drop_in_name }} 2>/dev/null || echo none
     dpkg-query --show --showformat='${Package} ${Version} ${db:Status-Status}\n' relevo relevo-web relevo-apps relevo-cloudy 2>/dev/null || true
   register: relevo_probe
@@ -34,7 +35,7 @@
     [ $code = 2 ] || [ $code = 127 ] || exit $code
     [ -e /etc/relevo/relevo.yaml ] || exit 3
   delegate_to: "{{ item }}"
-  loop: "{{ relevo_hosts | difference(ansible_play_hosts_all | difference(ansible_play_hosts)) }}"
+  loop: "{{ relevo_hosts | reject('in', ansible_play_hosts_all | difference(ansible_play_hosts)) | list }}"  # `difference` loses the order.
   register: relevo_survey
   ignore_unreachable: true
   check_mode: false
@@ -53,6 +54,21 @@
     relevo_answers: "{{ relevo_survey.results | selectattr('rc', 'defined') | list }}"
     relevo_objects: "{{ relevo_answers | selectattr('stdout', 'defined') | selectattr('stdout', 'match', '{') | list }}"
 
+- name: Note what this host needs
+  ansible.builtin.set_fact:
+    relevo_needs:
+      node: "{{ relevo_node }}"
+      idle: "{{ relevo_idle }}"
+      version: "{{ relevo_version }}"
+      packages: "{{ relevo_outdated }}"
+      package_dir: "{{ relevo_package_dir | expanduser }}"
+      # Only relevo has an architecture.
+      files: >-
+        {{ relevo_outdated | map('regex_replace', '$', '_' ~ relevo_version ~ '_all.deb')
+           | map('regex_replace', '^(relevo_.*)all[.]deb$', '\g<1>' ~ relevo_architecture ~ '.deb') | list }}
+      drop_in: "{{ relevo_drop_in }}"
+      drop_in_differs: "{{ relevo_drop_in_differs }}"
+
 - name: Refuse a host that cannot tell
   ansible.builtin.fail:
     msg: "{{ relevo_errors[inventory_hostname] | default('`relevo members --self` could not be run', true) }}"
@@ -68,12 +84,12 @@
     msg: >-
       No member was reached, and {{ (relevo_unknown + relevo_removed) | join(', ') }} may know of a cluster, so none is created.
       Switch a member on. If there is no cluster, take those hosts out of the inventory.
-  when: relevo_founders and (relevo_unknown or relevo_removed)
+  when: relevo_founders | length > 0 and (relevo_unknown + relevo_removed) | length > 0
 
 - name: Refuse to create the cluster on another host than the first
   ansible.builtin.fail:
     msg: "A new cluster begins on {{ relevo_founders[0] }}, the first host of the inventory: include it in this run."
-  when: relevo_founders | difference(relevo_reached) | length > 0
+  when: relevo_founders | difference(relevo_surveyed) | length > 0
 
 - name: Refuse a host that was removed
   ansible.builtin.fail:
@@ -82,10 +98,25 @@
       or let it join again with `-e relevo_replace={{ inventory_hostname }}`.
   when: inventory_hostname in relevo_removed and not relevo_replaces
 
-- name: Refuse a part of an address as a name
+- name: Refuse a name that relevo does not accept
   ansible.builtin.fail:
-    msg: "The inventory has an address in the place of this host's name: set relevo_node."
-  when: inventory_hostname in relevo_outsiders and relevo_node | string is match('[0-9]+$')
+    msg: >-
+      {{ inventory_hostname }} cannot be called "{{ relevo_node }}": a name has up to 63 of a-z, 0-9 and - (not at the ends).
+      Add `relevo_node=NAME` to its line of the inventory.
+  when: inventory_hostname in relevo_outsiders and relevo_node | string is not match('[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$')
+
+- name: Refuse the name of another host
+  ansible.builtin.fail:
+    msg: >-
+      {{ inventory_hostname }} cannot be called {{ relevo_node }}, which is also the name of {{ relevo_twins | join(', ') }}.
+      Add `relevo_node=NAME` to its line of the inventory.
+  vars:
+    relevo_twins: >-
+      {{ (relevo_outsiders | select('in', relevo_surveyed) | map('extract', hostvars)
+          | selectattr('relevo_needs.node', 'eq', relevo_needs.node) | map(attribute='inventory_hostname') | list
+          + relevo_selves | dict2items | selectattr('value.member') | selectattr('value.node', 'eq', relevo_node | string) | map(attribute='key') | list)
+         | reject('eq', inventory_hostname) | list }}
+  when: inventory_hostname in relevo_outsiders and relevo_twins | length > 0
 
 - name: Stop after a refusal
   ansible.builtin.import_tasks: all-well.yml
@@ -100,4 +131,4 @@
   run_once: true  # noqa run-once
   vars:
     relevo_missing: "{{ ansible_play_hosts_all | difference(ansible_play_hosts) | sort }}"
-  when: relevo_missing and relevo_require_failover | bool
+  when: relevo_missing | length > 0 and relevo_require_failover | bool

@@ -2,16 +2,19 @@
 - name: Stop after a failure
   ansible.builtin.import_tasks: all-well.yml
 
+# The first host of this batch acts for those of earlier batches.
 - name: Change the host whose turn it is
-  when: inventory_hostname == relevo_turn
+  when: inventory_hostname == (relevo_turn if relevo_turn in relevo_reached else relevo_reached[0])
+  delegate_to: "{{ relevo_turn }}"
   block:
     - name: Wait until the cluster would survive its master
-      ansible.builtin.command: relevo status --wait {{ relevo_wait | quote }}
+      ansible.builtin.command: relevo status --wait {{ relevo_wait | quote }} --output json
+      register: relevo_before
       changed_when: false
       when: relevo_require_failover | bool
 
     - name: Upgrade
-      when: relevo_outdated and not relevo_idle
+      when: relevo_work.packages | length > 0 and not relevo_work.idle
       block:
         - name: Install
           ansible.builtin.import_tasks: packages.yml

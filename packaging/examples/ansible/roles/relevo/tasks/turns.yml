@@ -13,25 +13,32 @@
     relevo_needs_turn: >-
       {{ not ansible_check_mode and (relevo_unapplied or not relevo_idle and (relevo_outdated | length > 0 or relevo_drop_in_differs)) }}
 
-- name: Ask for this host's role
-  ansible.builtin.command: relevo status --output json
-  register: relevo_before
-  changed_when: false
-  failed_when: false
-  when: relevo_needs_turn
-
-- name: Put the hosts in order, the master last
-  ansible.builtin.set_fact:
-    relevo_order: "{{ relevo_waiting | difference(relevo_masters) + relevo_masters }}"
-  run_once: true  # noqa run-once
+- name: Give each host its turn
+  when: relevo_last_batch
   vars:
-    relevo_states: "{{ ansible_play_batch | map('extract', hostvars) | selectattr('relevo_needs_turn') | list }}"
-    relevo_waiting: "{{ relevo_states | map(attribute='inventory_hostname') | list }}"
-    relevo_masters: >-
-      {{ relevo_states | selectattr('relevo_before.stdout', 'search', '"role": *"master"') | map(attribute='inventory_hostname') | list }}
+    relevo_waiting: >-
+      {{ ansible_play_hosts | map('extract', hostvars) | selectattr('relevo_needs_turn', 'defined') | selectattr('relevo_needs_turn')
+         | map(attribute='inventory_hostname') | list }}
+  block:
+    - name: Ask those hosts for their roles
+      ansible.builtin.command: relevo status --output json
+      delegate_to: "{{ item }}"
+      loop: "{{ relevo_waiting }}"
+      register: relevo_asked
+      changed_when: false
+      failed_when: false
+      when: relevo_leads
 
-- name: Change one host at a time
-  ansible.builtin.include_tasks: turn.yml
-  loop: "{{ relevo_order }}"
-  loop_control:
-    loop_var: relevo_turn
+    - name: Put the hosts in order, the master last
+      ansible.builtin.set_fact:
+        relevo_order: "{{ relevo_waiting | reject('in', relevo_masters) | list + relevo_masters }}"
+      run_once: true  # noqa run-once
+      vars:
+        relevo_masters: >-
+          {{ relevo_asked.results | default([]) | selectattr('stdout', 'search', '"role": *"master"') | map(attribute='item') | list }}
+
+    - name: Change one host at a time
+      ansible.builtin.include_tasks: turn.yml
+      loop: "{{ relevo_order | default([]) }}"
+      loop_control:
+        loop_var: relevo_turn

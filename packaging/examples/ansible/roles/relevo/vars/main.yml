@@ -8,12 +8,22 @@ relevo_drop_in: "# Ansible writes this file from relevo_settings.\n{{ relevo_set
 relevo_architecture: "{{ relevo_probe.stdout_lines[0] }}"
 relevo_agent_stopped: "{{ relevo_probe.stdout_lines[1] in ['inactive', 'failed'] }}"
 relevo_addresses: "{{ relevo_probe.stdout_lines[2].split() }}"
-relevo_drop_in_differs: "{{ relevo_probe.stdout_lines[3].split() | first != relevo_drop_in | hash('sha1') }}"
-relevo_dpkg_lines: "{{ relevo_probe.stdout_lines[4:] | reject('search', ' (not-installed|config-files)$') | list }}"
+relevo_host_name: "{{ relevo_probe.stdout_lines[3] }}"
+relevo_drop_in_differs: "{{ relevo_probe.stdout_lines[4].split() | first != relevo_drop_in | hash('sha1') }}"
+relevo_dpkg_lines: "{{ relevo_probe.stdout_lines[5:] | reject('search', ' (not-installed|config-files)$') | list }}"
 relevo_outdated: >-
   {{ (['relevo'] + relevo_packages + relevo_dpkg_lines | map('split') | map('first') | list) | unique
      | difference(relevo_dpkg_lines | map('split') | selectattr('1', 'eq', relevo_version | string)
-                  | selectattr('2', 'eq', 'installed') | map('first') | list) }}
+                  | selectattr('2', 'eq', 'installed') | map('first') | list) | sort }}
+
+# What the host needs that a task works on. With `serial`, that may be one of an earlier batch.
+relevo_work: "{{ hostvars[relevo_turn | default(inventory_hostname)].relevo_needs }}"
+relevo_apt_names: "{{ relevo_work.packages | map('regex_replace', '$', '=' ~ relevo_work.version) | map('quote') | join(' ') }}"
+relevo_apt_files: "{{ relevo_work.files | map('regex_replace', '^', './') | map('quote') | join(' ') }}"
+
+# `serial` runs the role once for each batch of hosts. What concerns the whole cluster waits for the last one.
+relevo_surveyed: "{{ ansible_play_hosts | map('extract', hostvars) | selectattr('relevo_needs', 'defined') | map(attribute='inventory_hostname') | list }}"
+relevo_last_batch: "{{ relevo_surveyed | length == ansible_play_hosts | length }}"
 
 # This stands in for run_once, with which an unreachable delegate ends the play in spite of ignore_unreachable.
 relevo_leads: "{{ inventory_hostname == relevo_reached[0] }}"
@@ -24,6 +34,7 @@ relevo_removed: "{{ relevo_selves | dict2items | selectattr('value.removed') | m
 relevo_founders: "{{ [] if relevo_members else relevo_hosts[:1] }}"
 relevo_joiners: "{{ relevo_reached | difference(relevo_members + relevo_founders) }}"
 relevo_replaces: "{{ inventory_hostname in (relevo_replace.split(',') if relevo_replace is string else relevo_replace) }}"
+relevo_init_args: "{{ ['--output', 'json', '--cluster', relevo_cluster, '--node', relevo_node] + (['--vip', relevo_vip] if relevo_vip else []) }}"
 # Nothing is disturbed on such a host, so it needs no turn.
 relevo_idle: "{{ inventory_hostname not in relevo_members or relevo_agent_stopped }}"
 
