@@ -37,6 +37,8 @@ type node struct {
 	http    *http.Client
 	servers []string // host:port; the first one is used
 	hash    string   // the digest of the node's password
+
+	hasFlannel bool
 }
 
 // agent joins the server at the URL until ctx ends. After the start it follows the endpoints of
@@ -139,6 +141,9 @@ func (n *node) update(ctx context.Context) error {
 		}
 	}
 	var ep struct {
+		Metadata struct {
+			Annotations map[string]string `json:"annotations"`
+		} `json:"metadata"`
 		Subsets []struct {
 			Addresses []struct {
 				IP string `json:"ip"`
@@ -149,6 +154,9 @@ func (n *node) update(ctx context.Context) error {
 		} `json:"subsets"`
 	}
 	if _, err := n.ask(ctx, http.MethodGet, "/api/v1/namespaces/default/endpoints/kubernetes", nil, &ep); err != nil {
+		return err
+	}
+	if err := n.configureFlannel(ep.Metadata.Annotations[flannelAnnotation]); err != nil {
 		return err
 	}
 	var servers []string

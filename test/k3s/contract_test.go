@@ -59,8 +59,8 @@ func contract(t *testing.T, b *box) {
 		do   func(*box)
 	}{
 		{"command line", commandLine}, {"file name", fileName}, {"unpacking", unpacking}, {"failures", failures},
-		{"keys", keys}, {"files of configuration", configFiles},
-		{"first start", firstStart}, {"agents", agents}, {"ports and images", portsAndImages}, {"tokens", wrongToken},
+		{"keys", keys}, {"all keys", allKeys}, {"files of configuration", configFiles},
+		{"first start", firstStart}, {"agents", agents}, {"flannel", flannel}, {"ports and images", portsAndImages}, {"tokens", wrongToken},
 		{"vacuum", vacuum}, {"changed files", changedFiles},
 	} {
 		if !t.Run(step.name, func(t *testing.T) {

@@ -23,7 +23,7 @@ import (
 )
 
 // version is set by the linker.
-var version = "v1.37.2+k3s1"
+var version = "v1.37.4+k3s1"
 
 func main() {
 	if name := filepath.Base(os.Args[0]); name == shimName || name == "pause" { // "pause": in a pod of k3s itself

@@ -26,14 +26,15 @@ type options struct {
 	disableAgent                    bool
 }
 
-// The keys that k3s v1.31 accepts and this program ignores. ! marks those that need no value.
+// The keys that k3s v1.37.4 accepts and this program ignores. ! marks those that need no value.
 // The list has to be complete, because an agent exits on any other key.
 const (
 	nodeKeys = "debug! v vmodule log l alsologtostderr! token-file with-node-id! node-label node-taint " +
 		"image-credential-provider-bin-dir image-credential-provider-config docker! container-runtime-endpoint default-runtime " +
 		"image-service-endpoint disable-default-registry-endpoint! pause-image snapshotter private-registry airgap-extra-registry " +
 		"bind-address node-external-ip node-internal-dns node-external-dns resolv-conf flannel-iface flannel-conf flannel-cni-conf " +
-		"vpn-auth vpn-auth-file kube-proxy-arg protect-kernel-defaults! enable-pprof! rootless! prefer-bundled-bin! selinux! lb-server-port"
+		"vpn-auth vpn-auth-file kube-proxy-arg protect-kernel-defaults! enable-pprof! rootless! prefer-bundled-bin! selinux! lb-server-port " +
+		"apiserver-lb-policy nonroot-devices!"
 	agentKeys  = "disable-apiserver-lb!"
 	serverKeys = "advertise-port tls-san-security! service-node-port-range cluster-dns cluster-domain flannel-backend flannel-ipv6-masq! " +
 		"flannel-external-ip! egress-selector-mode servicelb-namespace write-kubeconfig-mode write-kubeconfig-group helm-job-image " +
@@ -43,7 +44,9 @@ const (
 		"etcd-s3-endpoint etcd-s3-endpoint-ca etcd-s3-skip-ssl-verify! etcd-s3-access-key etcd-s3-secret-key etcd-s3-bucket etcd-s3-region etcd-s3-folder " +
 		"etcd-s3-proxy etcd-s3-config-secret etcd-s3-insecure! etcd-s3-timeout default-local-storage-path disable disable-scheduler! disable-cloud-controller! " +
 		"disable-kube-proxy! disable-network-policy! disable-helm-controller! disable-apiserver! disable-controller-manager! disable-etcd! embedded-registry! " +
-		"supervisor-metrics! system-default-registry secrets-encryption! kube-controller-arg kube-cloud-controller-arg"
+		"supervisor-metrics! system-default-registry secrets-encryption! kube-controller-arg kube-cloud-controller-arg " +
+		"apiserver-bind-address apiserver-port supervisor-port etcd-s3-bucket-lookup-type etcd-s3-retention etcd-s3-session-token " +
+		"etcd-snapshot-reconcile-interval etcd-snapshot-restrictions helm-controller-arg secrets-encryption-provider write-kubeconfig-name"
 )
 
 // many is a flag that may be given several times.

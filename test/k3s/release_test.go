@@ -5,6 +5,8 @@ package main
 // This part of the contract has what deployments and upgrades depend on.
 
 import (
+	"context"
+	"encoding/json"
 	"os"
 	"os/exec"
 	"regexp"
@@ -58,6 +60,65 @@ func failures(b *box) {
 	log, _ := b.run(nil, "server", "--disable-agent", "--data-dir=/srv/k3s", "--cluster-cidr=10.42.0.0")
 	if got := k3s.Failure(log); !strings.HasPrefix(got, "invalid cluster-cidr 10.42.0.0") {
 		b.t.Errorf("the reason is %q, in:\n%s", got, tail(log))
+	}
+}
+
+// helpKeys returns the flags in the help of a command.
+func (b *box) helpKeys(command string) (keys []string) {
+	help, _ := b.run(nil, command, "--help")
+	for _, match := range regexp.MustCompile(`(?m)^ +--?([a-z][a-z0-9-]+)`).FindAllStringSubmatch(help, -1) {
+		keys = append(keys, match[1])
+	}
+	return keys
+}
+
+// allKeys checks that relevo knows each setting of the server on which an agent exits, and takes no other for one.
+func allKeys(b *box) {
+	if b.old {
+		return
+	}
+	ofServer, ofAgent := b.helpKeys("server"), b.helpKeys("agent")
+	if len(ofServer) < 50 {
+		b.t.Fatalf("the server has only the keys %q", ofServer)
+	}
+	for _, key := range ofServer {
+		settings, _ := k3s.Read(b.t.TempDir(), systemd.Exec{Args: []string{"agent", "--" + key + "=true"}}) // --config names no file then
+		if exits := settings.AgentExitReason("k3s-agent") != ""; exits == slices.Contains(ofAgent, key) {
+			b.t.Errorf("relevo takes %s for a key of the server alone: %v", key, exits)
+		}
+	}
+}
+
+// flannel checks that an agent takes the settings of VXLAN from the server's environment, and not from its own, and
+// that relevo reads the same there.
+func flannel(b *box) {
+	text, _ := b.run(nil, "--version")
+	if regexp.MustCompile(` v1\.([12]\d\.\d+|3[0-5]\.\d+|36\.[0-7]|37\.[0-2])\b`).MatchString(strings.Split(text, "\n")[0]) {
+		return // before 1.36.8 and 1.37.3
+	}
+	env := []string{"K3S_FLANNEL_VXLAN_PORT=4789"}
+	b.server(env, sameServer...)
+	// The unknown flag keeps a real kubelet away from the cgroups of this machine.
+	b.start([]string{"K3S_FLANNEL_VXLAN_PORT=1", "K3S_FLANNEL_VXLAN_VNI=2"}, "agent", "--server=https://127.0.0.1:6443",
+		"--token="+strings.TrimSpace(b.read(dataDir+"/server/token")), "--data-dir=/var/lib/flanneled", "--node-name=flanneled", "--node-ip="+boxIP,
+		"--lb-server-port=7494", "--snapshotter=native", "--kubelet-arg=nonsense=1")
+	var conf struct{ Backend map[string]json.RawMessage }
+	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
+	defer cancel()
+	ok(b.t, hosts.Until(ctx, "the agent's configuration of flannel", func(context.Context) error {
+		text, err := os.ReadFile(b.path("/var/lib/flanneled/agent/etc/flannel/net-conf.json"))
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(text, &conf)
+	}))
+	settings, err := k3s.Read(b.root, systemd.Exec{Args: []string{"server"}, Environment: env})
+	ok(b.t, err)
+	for key, variable := range map[string]string{"Port": "PORT", "VNI": "VNI", "DirectRouting": "DIRECT_ROUTING"} {
+		variable = "K3S_FLANNEL_VXLAN_" + variable
+		if got, want := string(conf.Backend[key]), settings.Get(variable); got != want || !slices.Contains(k3s.Critical, variable) {
+			b.t.Errorf("the agent has the %s %s; relevo reads %q in %s, or does not compare it", key, got, want, variable)
+		}
 	}
 }
 

@@ -45,7 +45,8 @@ func (o *options) forward(l net.Listener) error {
 func (o *options) publishEndpoints(ctx context.Context, client *http.Client) error {
 	for path, object := range map[string]string{
 		"api/v1/namespaces/default/endpoints": `{"apiVersion": "v1", "kind": "Endpoints",
-			"metadata": {"name": "kubernetes", "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"}},
+			"metadata": {"name": "kubernetes", "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"},
+				"annotations": {"` + flannelAnnotation + `": ` + strconv.Quote(flannelBackend()) + `}},
 			"subsets": [{"addresses": [{"ip": %q}], "ports": [{"name": "https", "port": %s}]}]}`,
 		"apis/discovery.k8s.io/v1/namespaces/default/endpointslices": `{"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
 			"metadata": {"name": "kubernetes", "labels": {"kubernetes.io/service-name": "kubernetes"}},
