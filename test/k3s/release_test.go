@@ -19,6 +19,7 @@ import (
 	"relevo.dev/relevo/agent/controlplane/k3s"
 	"relevo.dev/relevo/systemd"
 	"relevo.dev/relevo/test/hosts"
+	"relevo.dev/relevo/test/short"
 )
 
 // fileName checks that --version begins with the name of the file.
@@ -92,6 +93,7 @@ func allKeys(b *box) {
 // flannel checks that an agent takes the settings of VXLAN from the server's environment, and not from its own, and
 // that relevo reads the same there.
 func flannel(b *box) {
+	short.LeaveOut(b.t)
 	text, _ := b.run(nil, "--version")
 	if regexp.MustCompile(` v1\.([12]\d\.\d+|3[0-5]\.\d+|36\.[0-7]|37\.[0-2])\b`).MatchString(strings.Split(text, "\n")[0]) {
 		return // before 1.36.8 and 1.37.3
