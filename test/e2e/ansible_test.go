@@ -81,14 +81,14 @@ func TestAnsible(t *testing.T) {
 	})
 
 	p.slowStep("upgrade", func(t *testing.T) {
-		n3.must(t, "relevo switchover n2")
+		n1.must(t, "relevo switchover n2")
 		p.useVersion(t, "0.1.1")
 		p.converge(t)
 		p.checkTurns(t, "n2")
 		if list := n3.must(t, "relevo members"); strings.Count(list, "0.1.1") != len(p.inventory) {
 			t.Errorf("not all hosts are upgraded:\n%s", list)
 		}
-		n3.must(t, "relevo switchover n1; relevo status --wait 90s")
+		n2.must(t, "relevo switchover n1; relevo status --wait 90s")
 	})
 
 	p.slowStep("replace the first host", func(t *testing.T) {

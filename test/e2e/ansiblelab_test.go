@@ -264,7 +264,7 @@ func (p *playbook) checkJournals(t *testing.T) {
 			t.Errorf("the journal of %s has the token %s", h.name, token)
 		}
 	}
-	if !anyToken.MatchString(p.nodes[2].must(t, "relevo token create --quiet")) {
+	if !anyToken.MatchString(p.nodes[1].must(t, "relevo token create --quiet")) {
 		t.Error("this test would not recognize a token")
 	}
 }

@@ -4,6 +4,9 @@
   vars:
     relevo_listed: "{{ (relevo_roster.stdout | from_json).members | rejectattr('status', 'eq', 'left') | list }}"
     relevo_namesakes: "{{ relevo_listed | selectattr('node', 'eq', relevo_node) | list }}"
+    relevo_takes_over: "{{ relevo_control_plane == 'units' and relevo_candidate | bool }}"
+    # In a cluster of release 9 every host is a server, and no member is listed as one.
+    relevo_has_ranks: "{{ relevo_listed | selectattr('server', 'defined') | list | length > 0 }}"
     relevo_name_lives: "{{ 'alive' in relevo_namesakes | map(attribute='status') }}"
   block:
     # Gossip needs some seconds to give a dead host up. One that stays alive is refused below.
@@ -54,6 +57,7 @@
           ansible.builtin.command:
             argv: >-
               {{ ['relevo', 'token', 'create', '--quiet', '--yes', '--ttl', '10m', '--replace' if relevo_namesakes else '--node', relevo_node]
+                 + (['--server'] if relevo_takes_over | bool and relevo_has_ranks | bool else [])
                  + (['--off'] if relevo_namesakes and relevo_namesakes[0].address.split(':')[0] not in relevo_addresses else []) }}
           delegate_to: "{{ relevo_contact }}"
           register: relevo_token
@@ -70,7 +74,7 @@
           ansible.builtin.command:
             argv: >-
               {{ ['relevo', 'join', '-', '--yes', '--node', relevo_node]
-                 + (['--candidate'] if relevo_control_plane == 'units' and relevo_candidate | bool else [])
+                 + (['--candidate'] if relevo_takes_over | bool else [])
                  + relevo_listed | selectattr('status', 'eq', 'alive') | map(attribute='address')
                    | map('regex_replace', '^(.*):[0-9]+$', '--address=\g<1>') | list }}
             stdin: "{{ relevo_token.stdout }}"
