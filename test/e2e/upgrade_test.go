@@ -87,7 +87,7 @@ func rollingUpgradeTest(t *testing.T) {
 	n4.waitPrints(t, "test -e /etc/relevo/pki/ca.key || echo gone", "gone")
 	n4.types(t, "pause", 1, onlyServers)
 	n4.waitPrints(t, "relevo status", verdictOK(master.Name))
-	c.goesOn(w, "the restriction", 4)
+	c.goesOn(w, "the restriction", 2)
 	c.checkNothingLost(w)
 }
 
