@@ -67,15 +67,20 @@ func TestHabits(t *testing.T) {
 	}
 }
 
-// TestHelpBeginsWithFirstSteps checks that the help lists first what a new user types, also with all add-ons.
-func TestHelpBeginsWithFirstSteps(t *testing.T) {
-	_, help, _ := clitest.Run(t, included, nil, "--help")
-	var listed []string
-	for _, match := range regexp.MustCompile(`(?m)^  ([a-z-]+)  +[A-Z]`).FindAllStringSubmatch(help, 5) {
-		listed = append(listed, match[1])
+// TestHelp checks that the help fits on a screen, and that `help all` has each command. No switch shows its values.
+func TestHelp(t *testing.T) {
+	_, short, _ := clitest.Run(t, included, nil, "--help")
+	if strings.Count(short, "\n") > 40 || !strings.Contains(short, "\n  init ") || !strings.Contains(short, "\n  status ") {
+		t.Errorf("the help has over 40 lines, or lacks the first steps:\n%s", short)
 	}
-	if got, want := strings.Join(listed, " "), "init token join invite status"; got != want {
-		t.Errorf("the help begins with %q, want %q:\n%s", got, want, help)
+	_, all, _ := clitest.Run(t, included, nil, "help", "all")
+	for _, c := range commandTree().Commands() {
+		if c.IsAvailableCommand() && !strings.Contains(all, "\n  "+c.Name()+" ") {
+			t.Errorf("`relevo help all` lacks %s", c.Name())
+		}
+	}
+	if _, join, _ := clitest.Run(t, included, nil, "join", "--help"); !strings.Contains(join, "--yes ") || strings.Contains(join+all, "[=true") {
+		t.Errorf("a switch is missing, or shows its values:\n%s", join)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 // arguments from cmd.Use: NODE is required, [NODE] is optional, and LINE... may be several words.
 func addArgumentCheck(cmd *cobra.Command) {
 	original := cmd.Args
-	if original == nil || cmd.HasSubCommands() { // any number is right, or the word is meant as a command
+	if original == nil || cmd.HasSubCommands() || cmd.Name() == "help" { // any number is right, or the word is meant as a command
 		return
 	}
 	cmd.Args = func(cmd *cobra.Command, args []string) error {

@@ -106,7 +106,8 @@ func TestExitCodes(t *testing.T) {
 		stderr string
 	}{
 		{[]string{"version"}, ExitOK, "relevo ", ""},
-		{nil, ExitOK, "Inspect the cluster:", ""},
+		{nil, ExitOK, "relevo help all", ""},
+		{[]string{"help", "all"}, ExitOK, "Inspect the cluster:", ""},
 		{[]string{"status", "--help"}, ExitOK, "Exit code 3", ""},
 		{[]string{"config"}, ExitOK, "check ", ""},
 		{[]string{"config", "check", good}, ExitOK, good + ": OK\n", ""},

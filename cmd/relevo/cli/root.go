@@ -151,13 +151,10 @@ func NewRootCommand(a *App) *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	addBuiltinCommands(root)
+	addHelp(root)
 	root.SetFlagErrorFunc(explainFlagError)
 	addExamples(root, AllExamples(a.Addons))
 	a.prepareCommands(root)
-	if help, _, err := root.Find([]string{"help"}); err == nil {
-		help.Args = checkHelpTopic
-	}
 	return root
 }
 
@@ -192,31 +189,6 @@ func coreGroups(a *App) []Group {
 			newRemovalCommand(a), newBeforeReloadCommand(), newManCommand(a),
 		}},
 	}
-}
-
-// addBuiltinCommands adds cobra's commands help and completion to root.
-func addBuiltinCommands(root *cobra.Command) {
-	root.SetHelpCommandGroupID("tool")
-	root.SetCompletionCommandGroupID("tool")
-	root.InitDefaultHelpCmd()
-	root.InitDefaultCompletionCmd()
-	if completion, _, err := root.Find([]string{"completion"}); err == nil {
-		completion.Short = "Print the completions for bash, zsh or fish, which the package installs"
-		completion.Long = completion.Short + "."
-	}
-}
-
-// checkHelpTopic refuses arguments of `relevo help` that name an unknown command.
-func checkHelpTopic(help *cobra.Command, args []string) error {
-	cmd, rest, err := help.Root().Find(args)
-	if err != nil || !cmd.HasSubCommands() {
-		return err
-	}
-	return UnknownCommand(cmd, rest)
-}
-
-func init() {
-	cobra.EnableCommandSorting = false // what people need most comes first
 }
 
 // prepareCommands wraps cmd and its subcommands, so that each checks its arguments, and sets a.started when it runs.
