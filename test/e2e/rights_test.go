@@ -92,4 +92,16 @@ func TestRights(t *testing.T) {
 		c.waitNodesRenew([]*node{n2, n4}, time.Now())
 		n3.waitPrints(t, "relevo status -o json | grep -c key-exposed || true", "0")
 	})
+	c.runSlow("a restore on a new board", func(t *testing.T) {
+		board := c.bareBoard(t, options{k3s: k3sVersion}, "n5")
+		file := strings.TrimSpace(n3.must(t, "mkdir /root/saved; relevo backup --applications=false --no-start /root/saved >&2; ls /root/saved/*.tar.gz"))
+		file = carry(t, n3, file, board)
+		ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(n2, n3)...))
+		t.Log(board.must(t, "relevo init --yes --restore "+file+" 2>&1"))
+		n4.must(t, "timeout 180 systemctl restart k3s-agent") // It starts only if the new server takes the agent token.
+		c.waitNodesRenew([]*node{n4}, time.Now())
+		n4.waitPrints(t, "relevo status -o json | tr -d ' \n'", `"master":{"node":"n5"`)
+		n4.types(t, "pause", 1, onlyServers)
+		board.must(t, "relevo token create")
+	})
 }
