@@ -301,3 +301,17 @@ func TestRestrict(t *testing.T) {
 		w.Follows("n1", 2)
 	})
 }
+
+// TestBackupFolderOnMember: its schedule can never run, so it is a problem at once, and is not listed as one.
+func TestBackupFolderOnMember(t *testing.T) {
+	run(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World) {
+		w.Host("v3").Config.Backup.Folder = t.TempDir()
+		w.Host("v3").Config.Backup.Every = 0
+		w.Found()
+		n1 := w.Host("n1")
+		awaitProblem(w, n1, api.CodeBackupFailed, true)
+		if writers := n1.MustStatus().Backups; slices.ContainsFunc(writers, func(b api.BackupWriter) bool { return b.Folder != "" }) {
+			t.Errorf("the status lists %+v", writers)
+		}
+	})
+}

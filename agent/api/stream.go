@@ -65,7 +65,7 @@ func (s streamed) Read(p []byte) (int, error) {
 // Stream begins a stream. The caller closes its answer.
 func (c *Client) Stream(ctx context.Context, path string, q url.Values, body io.Reader) (io.ReadCloser, error) {
 	if c.socket == "" {
-		return nil, errors.New("backups and keys do not travel through --context: type this on one of the hosts")
+		return nil, errors.New("backups and keys do not travel through --context: type this on a server")
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://relevo"+path+"?"+q.Encode(), body)
 	if err != nil {

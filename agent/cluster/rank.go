@@ -45,6 +45,13 @@ func (d *Directory) RequireServer() error {
 	}
 	where := "a server, which `relevo members` shows"
 	servers := slices.DeleteFunc(d.Roster().Trust().Servers(), func(node string) bool { return node == d.Config.Node })
+	isAway := func(node string) bool {
+		m, _ := d.Member(node)
+		return m.Status != gossip.Alive
+	}
+	if d.Pool != nil && slices.ContainsFunc(servers, func(node string) bool { return !isAway(node) }) {
+		servers = slices.DeleteFunc(servers, isAway)
+	}
 	if len(servers) > 0 {
 		where = strings.Join(servers[:min(len(servers), 3)], " or ")
 	}

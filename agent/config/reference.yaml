@@ -184,7 +184,7 @@ domains:
   # Namespace in which the master keeps a Service for each of their services. "" = none.
   import: ""
 
-# Backups that this host writes, in any role. See docs/backup.md.
+# Backups that this host writes, if it is a server. See docs/backup.md.
 backup:
   # Their directory, on a separate disk, such as /media/usb. "" = none.
   folder: ""

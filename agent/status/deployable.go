@@ -1,6 +1,9 @@
 package status
 
 import (
+	"maps"
+	"slices"
+
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/config"
 )
@@ -17,4 +20,20 @@ func (in observations) noDeploy() bool {
 		onlyARMv6 = onlyARMv6 && (a.ARMv6 || a.Role == api.RoleGuest)
 	}
 	return otherKind || onlyARMv6
+}
+
+// deployableHost returns a host of a cluster of k3s that is no candidate and may become one, or "".
+func (in observations) deployableHost() (host string) {
+	runsK3s := false
+	for _, node := range slices.Sorted(maps.Keys(in.answers)) {
+		a := in.answers[node]
+		runsK3s = runsK3s || a.Kind == string(config.KindK3s)
+		if host == "" && a.Kind == "" && !a.ARMv6 && a.Role != api.RoleGuest {
+			host = node
+		}
+	}
+	if !runsK3s {
+		return ""
+	}
+	return host
 }

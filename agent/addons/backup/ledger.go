@@ -203,7 +203,21 @@ func (k *Keeper) Writer() *api.BackupWriter {
 	if conf.Folder == "" && len(r.Backups) == 0 && r.StoredKey == "" {
 		return nil
 	}
+	inVain := conf.Folder != "" && k.Cluster.RequireServer() != nil
+	if inVain { // Its schedule must not count as the cluster's.
+		conf.Folder = ""
+	}
 	w := r.judge(k.node, conf, k.Cluster.Now())
+	if inVain {
+		w.Problems = append(w.Problems, api.Problem{
+			Severity: api.Warning,
+			Code:     api.CodeBackupFailed,
+			Values:   api.Values{Node: k.node},
+			What:     k.node + " has backup.folder, but writes no backups",
+			Why:      "a backup has all keys of the cluster, and " + k.node + " is no server",
+			Do:       "move the disk and the setting to a server; or type `sudo relevo promote " + k.node + "` on one",
+		})
+	}
 	w.Running = running
 	if request.ID != "" {
 		w.Request = &request

@@ -100,7 +100,7 @@ func memberRow(p *Printer, member api.Member) []Span {
 		role.Text += ", " + string(member.Copy)
 		role.Colour = Yellow
 	}
-	rights := "-"
+	rights := "read"
 	if member.Server {
 		rights = "server"
 	}

@@ -22,7 +22,7 @@ func TestShowMembers(t *testing.T) {
 		got = append(got, strings.Join(strings.Fields(l), " "))
 	}
 	want := []string{"NODE ROLE STATUS VOTE RIGHTS ADDRESS VERSION SINCE CONDITIONS", "pi1 master alive voter server 10.0.0.1:7946 - -",
-		"pi2 voter alive arbiter - 10.0.0.2:7946 - -", "pi3 member alive reserve - 10.0.0.3:7946 - -", "pi4 member failed voter - - - -"}
+		"pi2 voter alive arbiter read 10.0.0.2:7946 - -", "pi3 member alive reserve read 10.0.0.3:7946 - -", "pi4 member failed voter read - - -"}
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("it shows\n%s", p.String())
 	}

@@ -28,7 +28,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 		Use:   "backup [FOLDER]",
 		Short: "Create, list, check and open backups",
 		Long: "Write a backup of the cluster into FOLDER (default: backup.folder), on any\n" +
-			"member. It is one file with the datastore, the keys and the settings, taken from a standby\n" +
+			"server. It is one file with the datastore, the keys and the settings, taken from a standby\n" +
 			"if there is one, and a file with the data of each application and protected service.\n" +
 			"The files are verified, and a restore is tested in a sandbox.\n" +
 			"Then the command offers to schedule a nightly backup.\n\n" +
@@ -152,7 +152,7 @@ func isDataUndecided(ctx context.Context, agent *api.Client, node string) bool {
 // ownConfig reads the configuration of this host for a command that works on its disks.
 func ownConfig(a *cli.App, path string) (*config.Config, error) {
 	if a.Context != "" {
-		return nil, errors.New("backups do not travel through --context: type this on one of the hosts")
+		return nil, errors.New("backups do not travel through --context: type this on a server")
 	}
 	c, err := config.Load(path)
 	if errors.Is(err, os.ErrNotExist) && path == config.DefaultPath {

@@ -114,6 +114,8 @@ func showKey(ctx context.Context, a *cli.App, d setup.Dialogue, node, keyFile st
 	if errors.Is(readErr, fs.ErrNotExist) {
 		writers := backupWriters(ctx, a)
 		switch held := job.HeldKeys(keyFile); {
+		case isNoServer(ctx, a, node):
+			return cli.Result{}, errors.New("this host is no server, so it writes no backups: type `sudo relevo backup key` on a server, which `relevo members` shows")
 		case slices.Contains(writers, node):
 		case len(held) > 0:
 			return showKeysOfOthers(a, d, held)
@@ -149,6 +151,17 @@ func backupWriters(ctx context.Context, a *cli.App) (nodes []string) {
 		nodes = api.AddDistinct(nodes, all.Missing.Node)
 	}
 	return nodes
+}
+
+// isNoServer reports whether the agent lists a host as a member or a guest.
+func isNoServer(ctx context.Context, a *cli.App, node string) bool {
+	agent, err := a.Client()
+	if err != nil {
+		return false
+	}
+	defer agent.Close()
+	all, _ := agent.Members(ctx) // Without an agent it is not known.
+	return slices.ContainsFunc(all.Members, func(m api.Member) bool { return m.Node == node && !m.Server })
 }
 
 func showKeysOfOthers(a *cli.App, d setup.Dialogue, held job.Keyring) (result cli.Result, err error) {

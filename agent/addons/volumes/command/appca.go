@@ -21,7 +21,7 @@ func newAppCACommand(a *cli.App) *cobra.Command {
 			"each device, and trust it for websites. It is limited to .local names and private addresses.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if a.Context != "" {
-				return errors.New("only a member prints the CA: type `sudo relevo app ca` there, or download it from the web UI")
+				return errors.New("only a server prints the CA: type `sudo relevo app ca` there, or download it from the web UI")
 			}
 			c, err := a.Client()
 			if err != nil {

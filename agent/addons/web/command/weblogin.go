@@ -102,7 +102,7 @@ func newWebLoginCommand(a *cli.App) *cobra.Command {
 func webAddress() (netip.AddrPort, error) {
 	text, err := os.ReadFile(webAddressFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return netip.AddrPort{}, errors.New("the web UI does not run on this host: install the package relevo-web, or see why it stopped with `systemctl status relevo-web`")
+		return netip.AddrPort{}, errors.New("the web UI does not run on this host: install the package relevo-web on a server, which `relevo members` shows, or see why it stopped with `systemctl status relevo-web`")
 	}
 	if err != nil {
 		return netip.AddrPort{}, cli.AsRoot(fmt.Errorf("find the web UI: %w", err))
