@@ -94,6 +94,7 @@ func TestRights(t *testing.T) {
 	})
 	c.runSlow("a restore on a new board", func(t *testing.T) {
 		board := c.bareBoard(t, options{k3s: k3sVersion}, "n5")
+		ok(t, board.BarePi(stepContext(t), true))
 		file := strings.TrimSpace(n3.must(t, "mkdir /root/saved; relevo backup --applications=false --no-start /root/saved >&2; ls /root/saved/*.tar.gz"))
 		file = carry(t, n3, file, board)
 		ok(t, c.lab.PowerCut(stepContext(t), c.hostsOf(n2, n3)...))
