@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 )
 
 // everyday has the commands of set-up and daily life, which are all that `relevo --help` lists.
@@ -22,13 +21,13 @@ const allCommands = "all"
 
 func init() {
 	cobra.EnableCommandSorting = false // what people need most comes first
-	cobra.AddTemplateFunc("flagUsages", FlagUsages)
 }
 
-// FlagUsages returns the help of some flags. Package pflag shows the values of each switch, which hardly anybody types.
-func FlagUsages(flags *pflag.FlagSet) string {
+// WithoutSwitchValues removes from a help the values that package pflag shows for each switch. A template of cobra could
+// do that too, but would keep the linker from dropping unused methods, which costs megabytes.
+func WithoutSwitchValues(help string) string {
 	const values = "[=true|false]"
-	return strings.ReplaceAll(flags.FlagUsages(), values, strings.Repeat(" ", len(values)))
+	return strings.ReplaceAll(help, values, strings.Repeat(" ", len(values)))
 }
 
 // addHelp adds cobra's commands help and completion to root, and shortens root's own help.
@@ -37,13 +36,20 @@ func addHelp(root *cobra.Command) {
 	root.SetCompletionCommandGroupID("tool")
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
-	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", " | flagUsages"))
 	if completion, _, err := root.Find([]string{"completion"}); err == nil {
 		completion.Short = "Print the completions for bash, zsh or fish, which the package installs"
 		completion.Long = completion.Short + "."
 	}
 
-	showFullHelp := root.HelpFunc()
+	writeHelp := root.HelpFunc()
+	showFullHelp := func(cmd *cobra.Command, args []string) {
+		out := cmd.OutOrStdout()
+		var text strings.Builder
+		cmd.SetOut(&text)
+		writeHelp(cmd, args)
+		cmd.SetOut(out)
+		fmt.Fprint(out, WithoutSwitchValues(text.String()))
+	}
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		if cmd == root {
 			showEverydayHelp(root)

@@ -51,7 +51,7 @@ func listHelp(cmd *cobra.Command) []help {
 			flags.AddFlag(f)
 		}
 	})
-	all := []help{{cmd.CommandPath(), cmd.UseLine(), cmd.Short, cmd.Long, cli.FlagUsages(flags), cmd.Example}}
+	all := []help{{cmd.CommandPath(), cmd.UseLine(), cmd.Short, cmd.Long, cli.WithoutSwitchValues(flags.FlagUsages()), cmd.Example}}
 	for _, c := range cmd.Commands() {
 		if c.IsAvailableCommand() && cmd.Name() != "completion" { // the command for each shell says the same
 			all = append(all, listHelp(c)...)
