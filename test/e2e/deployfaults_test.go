@@ -252,5 +252,5 @@ func TestDeployAdopted(t *testing.T) {
 
 	t.Log("the other cluster's agent is removed, and the board joins this one")
 	n4.must(t, "systemctl disable k3s-agent; rm /etc/systemd/system/k3s-agent.service*; systemctl daemon-reload")
-	n1.types(t, "deploy k3s --yes --worker n2 --no-switchover", 0, "n4 standby yes", "2 standbys ready")
+	n1.types(t, "deploy k3s --yes --worker n2 --standby n4 --no-switchover", 0, "n4 standby yes", "2 standbys ready")
 }
