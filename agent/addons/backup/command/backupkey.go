@@ -113,15 +113,19 @@ func showKey(ctx context.Context, a *cli.App, d setup.Dialogue, node, keyFile st
 	_, readErr := job.ReadKey(keyFile)
 	if errors.Is(readErr, fs.ErrNotExist) {
 		writers := backupWriters(ctx, a)
+		noServer := isNoServer(ctx, a, node)
+		if noServer { // It is listed if it has a backup folder, although it writes nothing there.
+			writers = slices.DeleteFunc(writers, func(writer string) bool { return writer == node })
+		}
 		switch held := job.HeldKeys(keyFile); {
-		case isNoServer(ctx, a, node):
-			return cli.Result{}, errors.New("this host is no server, so it writes no backups: type `sudo relevo backup key` on a server, which `relevo members` shows")
 		case slices.Contains(writers, node):
 		case len(held) > 0:
 			return showKeysOfOthers(a, d, held)
 		case len(writers) > 0:
 			return cli.Result{}, fmt.Errorf("this host writes no backups, and has no key for those of %s: type `sudo relevo backup key` there; if they are encrypted, a candidate has the key too",
 				strings.Join(writers, ", "))
+		case noServer:
+			return cli.Result{}, errors.New("this host is no server, so it writes no backups: type `sudo relevo backup key` on a server, which `relevo members` shows")
 		}
 		d.Say("This key is new: it opens only backups that this host writes from now on.")
 	}

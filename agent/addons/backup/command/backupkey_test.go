@@ -108,6 +108,29 @@ func TestNoKeyForTheBackupsOfAnotherHost(t *testing.T) {
 	}
 }
 
+// onMember is the agent of a cluster in which n3 is no server.
+type onMember struct{ clitest.Echo }
+
+func (onMember) Members(context.Context) (api.Members, error) {
+	return api.Members{Members: []api.Member{{Node: "n1", Server: true}, {Node: "n3"}}}, nil
+}
+
+// TestKeyOnAMember: it generates none, even with a backup folder, and names the host that writes the backups.
+func TestKeyOnAMember(t *testing.T) {
+	for says, writers := range map[string][]api.BackupWriter{
+		"is no server": {{Node: "n3"}},
+		"those of n1:": {{Node: "n1"}, {Node: "n3"}},
+	} {
+		list := server.Answer(api.PathBackups, func(context.Context) (api.Backups, error) { return api.Backups{Writers: writers}, nil })
+		socket := apitest.Serve(t, server.Config{Source: onMember{}, Questions: []server.Question{list}})
+		keyFile := keyDir(t) + "/backup.key"
+		_, err := showKey(t.Context(), &cli.App{Socket: socket, Stdout: io.Discard}, setup.Dialogue{Out: io.Discard}, "n3", keyFile)
+		if _, noKey := os.Stat(keyFile); err == nil || !strings.Contains(err.Error(), says) || noKey == nil {
+			t.Errorf("%v, want %q; the key: %v", err, says, noKey)
+		}
+	}
+}
+
 // TestCopyOnThisHostConfirmsNothing has no agent, so a copy that is accepted fails later. The pipe is the control.
 func TestCopyOnThisHostConfirmsNothing(t *testing.T) {
 	dir := keyDir(t)
