@@ -35,6 +35,8 @@ type cluster struct {
 	audit *hosts.Audit
 	nodes []*node // begins with the master at the start of the test
 	term  uint64  // of that master
+
+	lacksPodNetwork bool // its kubelets are NotReady, which the status reports once they have had time to start
 }
 
 // longLease is for tests in which the master's agent restarts. The control plane goes on only if the agent is back before
@@ -134,7 +136,7 @@ func ok(t *testing.T, err error) {
 func newCluster(t *testing.T, o options) *cluster {
 	t.Helper()
 	deb := debFile(t, version)
-	c := &cluster{t: t, lab: hosts.NewLab(t, o.lab())}
+	c := &cluster{t: t, lab: hosts.NewLab(t, o.lab()), lacksPodNetwork: o.kubeadm && !o.apps}
 	c.setUp(o, deb)
 	return c
 }

@@ -87,6 +87,11 @@ func (c *cluster) waitNoProblems(except ...string) {
 		for _, text := range except {
 			st.Problems = slices.DeleteFunc(st.Problems, func(p api.Problem) bool { return strings.Contains(p.What, text) })
 		}
+		if c.lacksPodNetwork {
+			st.Problems = slices.DeleteFunc(st.Problems, func(p api.Problem) bool {
+				return p.Code == api.CodeNodeNotReady && strings.Contains(p.Why, "cni plugin not initialized")
+			})
+		}
 		if err == nil && isDegraded(st) {
 			err = fmt.Errorf("%+v", st.Problems)
 		}
