@@ -44,6 +44,23 @@ func (t *transport) mayCall(node string) bool {
 	return len(servers) == 0 || longWithoutLeader
 }
 
+// passAsVoter makes raft judge a request for a vote by the candidate's log alone, if that is longer than this node's.
+// raft 1.8.0 refuses a candidate that is no voter in this node's configuration. But this node may have missed the
+// entry that made it one, and only a leader can bring that entry. raft uses the ID for nothing but this check: the vote
+// goes to the address.
+func (t *transport) passAsVoter(candidate *raft.RPCHeader, lastIndex uint64) {
+	r := t.raft.Load()
+	if r == nil || lastIndex <= r.LastIndex() {
+		return
+	}
+	for _, s := range r.GetConfiguration().Configuration().Servers {
+		if s.Suffrage == raft.Voter {
+			candidate.ID = []byte(s.ID)
+			return
+		}
+	}
+}
+
 // admit waits, for up to holdLimit, until the node at the other end of conn may call raft. It returns false if conn is
 // to be closed instead. Holding the connection spares both hosts a TLS handshake for each attempt. A connection that
 // does not name its node does not wait: it is admitted unless this node's store may still be outdated.

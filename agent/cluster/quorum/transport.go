@@ -144,6 +144,9 @@ func (t *transport) forwardCalls() {
 				call.Respond(&raft.RequestPreVoteResponse{Term: request.Term}, nil)
 				continue
 			}
+			t.passAsVoter(&request.RPCHeader, request.LastLogIndex)
+		case *raft.RequestVoteRequest:
+			t.passAsVoter(&request.RPCHeader, request.LastLogIndex)
 		case *raft.TimeoutNowRequest:
 			if t.restrictions.unfit() {
 				call.Respond(&raft.TimeoutNowResponse{}, errUnfit)
