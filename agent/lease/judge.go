@@ -133,7 +133,7 @@ func (a *Arbiter) judgeCluster(now Time, forced bool, j *Judgement) {
 		}
 		if a.fact.Voters < 3 && (a.partner == "" || a.partner != j.To) {
 			j.Possible = false
-			j.block(ReasonFewVoters, "", CountVoters(a.fact.Voters)+": an automatic failover needs at least 3, or a tiebreaker")
+			j.block(ReasonFewVoters, "", CountVoters(a.fact.Voters)+": an automatic failover needs at least 3, or a tiebreaker that both hosts reach")
 		}
 	}
 }

@@ -119,8 +119,10 @@ func pairAdvice(why string) string {
 		return "plug both hosts into one switch, or turn its isolation of ports or clients off"
 	case strings.Contains(why, "synchronous"):
 		return "on both hosts, " + api.SetSynchronous
-	case strings.Contains(why, "tiebreaker"):
+	case strings.Contains(why, "has no tiebreaker"):
 		return api.TiebreakerSteps
+	case strings.Contains(why, "cannot ask"):
+		return "`sudo relevo doctor` there tells more; if the tiebreaker is the wrong one, correct it " + api.InConfig
 	}
 	return "correct that " + api.InConfig + ", then `sudo systemctl restart relevo`; `sudo relevo doctor` there may tell more"
 }
