@@ -114,6 +114,7 @@ type Writes struct {
 	Protected   bool     `json:"protected"`        // a standby has each write before its client is answered
 	By          []string `json:"by,omitempty"`     // these standbys
 	Stored      []string `json:"stored,omitempty"` // hosts that have each write on their disks by then, but for Leases and Events
+	Slow        []string `json:"slow,omitempty"`   // standbys that no write waits for, because another one is much quicker
 	Why         string   `json:"why,omitempty"`    // why writes are not protected
 	Do          string   `json:"do,omitempty"`     // what helps; "" = it is as it was set up
 	// Flushed is when another program removed the rule that holds the answers, if that was in the last minutes.

@@ -26,8 +26,8 @@ const (
 // set of [Confirmers] have the writes that the answer may reveal (S7, and L1 to L3 in lasting.go). A firewall
 // rule in the kernel holds the API's packets until the Gate lets them pass.
 //
-// This file handles the events and that rule, gate_set.go the hosts that the Gate waits for, and gate_pass.go the
-// packets.
+// This file handles the events and that rule, gate_set.go and gate_pace.go the hosts that the Gate waits for, and
+// gate_pass.go the packets.
 type Gate struct {
 	duty       Duty
 	now        Time    // of the last step
@@ -111,6 +111,7 @@ func (g *Gate) Step(now Time, ev Event) []Action {
 			return append(out, g.decide(now)...)
 		}
 	case Offered:
+		g.measurePace(now, e.Node, e.Revision)
 		g.onOffered(now, entry{e.Confirmer, member}, e.Revision)
 		g.onOffered(now, entry{e.Confirmer, keeper}, e.Revision)
 	case Stored:

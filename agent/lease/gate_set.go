@@ -30,6 +30,7 @@ type offer struct {
 	entry
 	revision int64 // the newest revision that it has; 0 = it cannot join the confirmer set now
 	cooldown cooldown
+	pace     pace // only for a member
 }
 
 // awaitedHost is a host whose confirmations, in one role, the packets wait for.
@@ -202,8 +203,8 @@ func (g *Gate) onRecorded(now Time, e Recorded) {
 	g.ruleInherited = false
 }
 
-// dropHosts marks the hosts that have to leave the confirmer set: those that are late, and all of them if synchronous
-// replication is switched off or the kernel's rule has broken. It stops waiting for a leaving host only when no
+// dropHosts marks the hosts that have to leave the confirmer set: those that are late or give way, and all of them if
+// synchronous replication is switched off or the kernel's rule has broken. It stops waiting for a leaving host only when no
 // committed or requested set includes it (S7), and renewals are not overdue.
 func (g *Gate) dropHosts(now Time) (out []Action) {
 	for i := range g.awaited {
@@ -215,6 +216,9 @@ func (g *Gate) dropHosts(now Time) (out []Action) {
 			host.extended = true
 		case overdue >= 0:
 			out = append(out, g.dropLate(now, host)...)
+		}
+		if g.givesWay(host.entry) {
+			host.leaveForGood()
 		}
 		host.leaving = host.leaving || !g.duty.Wanted || g.rule == ruleBroken
 	}
@@ -293,13 +297,13 @@ func (g *Gate) oldestUnconfirmed(host *awaitedHost) (revision int64, since Time)
 
 // joinAt returns when the gate begins to wait for a host that offers to confirm: when the cooldowns after failures of
 // the gate and of that host have ended. It returns Forever if the host is awaited already, does not follow the master,
-// or its list is full, and while this host is no master that can protect its writes.
+// gives way, or its list is full, and while this host is no master that can protect its writes.
 func (g *Gate) joinAt(o offer) Time {
 	d := g.duty
 	serves := d.Recorded && d.Leased && !g.confirmersUnknown
 	rejoins := d.Leased && g.rejoinBy != 0
 	canProtect := d.Wanted && d.Until != Forever && g.rule != ruleBroken
-	if o.revision == 0 || !canProtect || (!serves && !rejoins) {
+	if o.revision == 0 || !canProtect || (!serves && !rejoins) || g.givesWay(o.entry) {
 		return Forever
 	}
 	listed := 0

@@ -239,3 +239,24 @@ func TestClientsConnectAgain(t *testing.T) {
 		})
 	})
 }
+
+// TestSlowStandbyIsNamed: writes do not wait for a slow standby while a quick one confirms them, and no longer than that.
+func TestSlowStandbyIsNamed(t *testing.T) {
+	testcluster.Run(t, "n1 n2 n3 v4", func(t *testing.T, w *testcluster.World) {
+		w.StartReplicating()
+		n1, n3 := w.Host("n1"), w.Host("n3")
+		confirmedBy(n1, "n2", "n3")
+		w.Net.SetLatency(n3.IP, 80*time.Millisecond)
+		for range 30 {
+			n1.Request()
+			time.Sleep(time.Second)
+		}
+		s := n1.MustStatus()
+		if !slices.Equal(s.Writes.By, []string{"n2"}) || !slices.Equal(s.Writes.Slow, []string{"n3"}) || s.Failover.To != "n2" || s.Degraded() {
+			t.Errorf("the status has %+v, %+v and %+v", s.Writes, s.Failover, s.Problems)
+		}
+		w.Host("n2").Crash()
+		n1.Request()
+		confirmedBy(n1, "n3")
+	})
+}

@@ -20,6 +20,7 @@ const tlsHandshake = 0x16
 type processor struct {
 	mu         sync.Mutex
 	speed      int // instructions a second; 0 = work takes no time
+	latency    time.Duration
 	busyUntil  time.Time
 	handshakes int
 }
@@ -30,6 +31,14 @@ func (n *Network) SetSpeed(host string, speed int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.speed = speed
+}
+
+// SetLatency delays each message to a host, and no other connection meanwhile.
+func (n *Network) SetLatency(host string, latency time.Duration) {
+	p := n.processorOf(host)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.latency = latency
 }
 
 // Handshakes returns how many TLS handshakes a host has worked on, as client or server.
@@ -62,6 +71,7 @@ func (p *processor) process(isHandshake bool) {
 		wait = max(0, time.Until(p.busyUntil)) + cost*time.Second/time.Duration(p.speed)
 		p.busyUntil = time.Now().Add(wait)
 	}
+	wait += p.latency
 	p.mu.Unlock()
 	if wait > 0 {
 		time.Sleep(wait)

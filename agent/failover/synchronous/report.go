@@ -96,6 +96,7 @@ func (g *Guard) Writes() *api.Writes {
 	}
 	if g.machine != nil {
 		writes.Stored = slices.Sorted(slices.Values(g.machine.Storers()))
+		writes.Slow = g.machine.SlowStandbys()
 	}
 	writes.Held = g.describeHold()
 	switch {

@@ -24,6 +24,7 @@ type family struct {
 // families lists all that the soak plays and that a replay can name.
 var families = slices.Concat(
 	[]family{anyFaults, rareFaults, messageLoss, histories, singleFault, besideLaggingStandby, wordOfTheArbiter},
+	[]family{besideSlowStandby(singleFault), besideSlowStandby(powerCuts)},
 	[]family{powerCuts, unfitStandbys, oldImage, disksAmongOthers, handicapsAmongOthers},
 	healthyMaster, lastingDiskFaults, lastingHandicaps)
 

@@ -131,7 +131,7 @@ func Run(cfg Config) Result {
 		w.chosenRuns = map[uint64]uint64{}
 		w.losslessStarts = map[uint64]*row{}
 		w.nodes[1].rehearsalFailed = w.chance(0.5)
-		w.nodes[2].asynchronous = w.chance(0.5) && !cfg.Cards
+		w.nodes[2].asynchronous = w.chance(0.5) && !cfg.Cards && !cfg.SlowStandby
 		w.after(0, w.write)
 	}
 	end := faultsEnd(cfg) + 3*time.Minute + 20*w.timings.Patience()

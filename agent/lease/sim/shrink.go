@@ -119,7 +119,7 @@ func (cfg *Config) switches() map[string]*bool {
 		"unfit":   &cfg.Unfit,
 		"clients": &cfg.Clients, "writes": &cfg.Writes, "asynchronous": &cfg.Asynchronous,
 		"disks": &cfg.Disks, "handicaps": &cfg.Handicaps, "lasting": &cfg.Lasting, "blind": &cfg.Blind, "onetime": &cfg.OneTime,
-		"lagging": &cfg.Lagging, "punctual": &cfg.Punctual, "realvoters": &cfg.RealVoters,
+		"lagging": &cfg.Lagging, "slowstandby": &cfg.SlowStandby, "punctual": &cfg.Punctual, "realvoters": &cfg.RealVoters,
 	}
 }
 

@@ -41,6 +41,7 @@ type Config struct {
 	Writes          bool          // clients write, and the copy is synchronous, see Result.Writes
 	Asynchronous    bool          // with Writes: no standby confirms them
 	Lagging         bool          // with Writes: a standby that does not confirm gets them only once in a renewal
+	SlowStandby     bool          // with Writes: n2 has a round trip of 0.2 s, and n3 confirms writes too
 	Punctual        bool          // no message is stuck for seconds, unless a fault says so
 	RealVoters      bool          // they hold a pre-vote, are never eager, and always pledge to their own host
 	Disks           bool          // disks fail while their hosts live on
@@ -77,6 +78,7 @@ type Result struct {
 	Silent     bool  // the master held answers back for long in the end
 	MasterOwed bool  // in the end a host had data with which it had to become the master by itself
 	Protected  bool  // a standby confirmed writes in the end
+	GaveWay    bool  // with SlowStandby: a slow standby was left out of the confirmer set
 
 	FailedAt time.Duration // when the last disk failed, or the fault after a lasting handicap came
 	Role     string        // of the host with that handicap
@@ -275,6 +277,9 @@ func (w *world) deliver(e *event) {
 	}
 	for range copies {
 		delay := 200*time.Microsecond + w.randomDuration(0, 3*time.Millisecond) + w.randomDuration(0, l.slow)
+		if w.cfg.SlowStandby && (from.id == 1 || to.id == 1) {
+			delay += 100 * time.Millisecond
+		}
 		// TCP sends a lost packet again after 200, 400 and 800 ms. After that the call has
 		// timed out.
 		resendAfter := 200 * time.Millisecond

@@ -285,6 +285,9 @@ func (n *node) stepGate(ev lease.Event) {
 	for _, a := range n.gate.Step(n.clock(), ev) {
 		n.doGateAction(a)
 	}
+	if n.w.cfg.SlowStandby && len(n.gate.SlowStandbys()) > 0 {
+		n.w.result.GaveWay = true
+	}
 	if at := n.gate.Wake(); at != lease.Forever && (n.ticksAt == 0 || at < n.ticksAt) {
 		n.ticksAt = max(at, 1)
 		n.afterLocal(max(at-n.clock(), 20*time.Millisecond), func() {

@@ -129,6 +129,36 @@ func TestNoLastingWriteIsLost(t *testing.T) {
 	}
 }
 
+// besideSlowStandby repeats a family with two standbys, of which one is slow.
+func besideSlowStandby(f family) family {
+	config := f.config
+	f.name += " beside a slow standby"
+	f.config = func(seed uint64) Config {
+		cfg := config(seed)
+		cfg.SlowStandby = true
+		cfg.Hosts = 4 + int(seed%2)
+		return cfg
+	}
+	return f
+}
+
+func TestSlowStandbyGivesWay(t *testing.T) {
+	n := *schedules / 80
+	for _, f := range []family{besideSlowStandby(singleFault), besideSlowStandby(powerCuts)} {
+		var gaveWay, failovers int
+		f.play(t, n, func(_ Config, r Result) {
+			failovers += r.Failovers
+			if r.GaveWay {
+				gaveWay++
+			}
+		})
+		t.Logf("%s: it gave way in %d of %d schedules, with %d failovers", f.name, gaveWay, n, failovers)
+		if gaveWay < n/2 || failovers < n/10 {
+			t.Error("too few: nothing was tested")
+		}
+	}
+}
+
 // unfitStandbys holds the promise that the cluster waits only for data that exists: while a quorum runs, and a fit host is
 // known to have every lasting write, the API returns, with those writes. The simulator checks the first half itself.
 var unfitStandbys = family{

@@ -138,6 +138,9 @@ func statusDetails(p *Printer, s api.Status) detailTable {
 	}
 	if writes := s.Writes; writes != nil && writes.Protected {
 		text := "protected: confirmed by " + strings.Join(writes.By, " and ")
+		if len(writes.Slow) > 0 {
+			text += ", not by " + api.SomeOf(writes.Slow) + " (too slow)"
+		}
 		if len(writes.Stored) > 0 {
 			text += "; on disk at " + api.SomeOf(writes.Stored)
 		}
