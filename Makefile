@@ -39,7 +39,7 @@ demo: ## a master is killed, a standby takes over: four agents on loopback, no r
 	@go build -o bin/demo ./test/demo
 	@bin/demo
 
-docs: ## write docs/reference and docs/metrics.md anew, from the code
+docs: ## write docs/reference anew, from the code
 	@go test -vet off -count 1 -run '^Test(Reference|MetricsPage)$$' ./test/docs ./agent/api -update
 
 include test/tiers.mk

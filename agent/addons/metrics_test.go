@@ -11,7 +11,7 @@ import (
 	"relevo.dev/relevo/test/testcluster"
 )
 
-// TestMetrics: running agents show the metrics of api.Families, from which docs/metrics.md is made, and
+// TestMetrics: running agents show the metrics of api.Families, from which docs/reference/metrics.md is made, and
 // no others; and the figures are right.
 func TestMetrics(t *testing.T) {
 	founded(t, "n1 n2 n3 v4", func(t *testing.T, w *testcluster.World) {
@@ -55,7 +55,7 @@ func TestMetrics(t *testing.T) {
 			for _, f := range h.Ask().Metrics() {
 				i := slices.IndexFunc(api.Families(), func(k api.Family) bool { return k.Name == f.Name })
 				if i < 0 {
-					t.Errorf("%s shows %s, which docs/metrics.md does not have: add it to agent/api/metricfamilies.go and run make docs", h.Name, f.Name)
+					t.Errorf("%s shows %s, which docs/reference/metrics.md does not have: add it to agent/api/metricfamilies.go and run make docs", h.Name, f.Name)
 					continue
 				}
 				want := api.Families()[i]

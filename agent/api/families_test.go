@@ -18,12 +18,12 @@ import (
 	"relevo.dev/relevo/test/short"
 )
 
-var update = flag.Bool("update", false, "write docs/metrics.md anew")
+var update = flag.Bool("update", false, "write docs/reference/metrics.md anew")
 
-// TestMetricsPage compares docs/metrics.md with the families. The text before its table is
+// TestMetricsPage compares docs/reference/metrics.md with the families. The text before its table is
 // written by hand.
 func TestMetricsPage(t *testing.T) {
-	const path, mark = "../../docs/metrics.md", "<!-- made by: make docs -->\n"
+	const path, mark = "../../docs/reference/metrics.md", "<!-- made by: make docs -->\n"
 	was, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

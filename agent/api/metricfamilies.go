@@ -7,7 +7,7 @@ import (
 	"relevo.dev/relevo/health"
 )
 
-// Family describes a metric independently of its values. docs/metrics.md is generated from all
+// Family describes a metric independently of its values. docs/reference/metrics.md is generated from all
 // of them.
 type Family struct {
 	Name   string
@@ -16,7 +16,7 @@ type Family struct {
 	Help   string
 }
 
-// Families returns all metrics that an agent may show, in the order of docs/metrics.md:
+// Families returns all metrics that an agent may show, in the order of docs/reference/metrics.md:
 // cluster, host, process of the agent. Tests of other packages compare them with what agents
 // show.
 func Families() []Family { return slices.Clone(families) }

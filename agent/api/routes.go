@@ -30,7 +30,7 @@ const (
 // those that [Route.ForBrowsers] names, and the reference is generated from it.
 var Routes = []Route{
 	{http.MethodGet, "/healthz", TCPOnly, "200 while the agent is alive, else 503"},
-	{http.MethodGet, "/metrics", WithRole, "[Prometheus metrics](../metrics.md). The TCP listener serves them without a role"},
+	{http.MethodGet, "/metrics", WithRole, "[Prometheus metrics](metrics.md). The TCP listener serves them without a role"},
 	{http.MethodGet, "/readyz", TCPOnly, "200 when the agent has found its cluster, else 503"},
 	{http.MethodGet, "/v1/access", WithRole, "the credentials for remote access"},
 	{http.MethodGet, PathApps, WithRole, "available and installed applications"},

@@ -163,7 +163,7 @@ until [ -e /root/well ]; do sleep 0.1; done
 			for line := range strings.Lines(out) {
 				f := strings.Fields(line)
 				if len(f) > 2 && f[1] == "TYPE" && !slices.ContainsFunc(api.Families(), func(k api.Family) bool { return k.Name == f[2] && string(k.Type) == f[3] }) {
-					t.Errorf("%s has a metric that docs/metrics.md lacks: %s", n.Name, line)
+					t.Errorf("%s has a metric that docs/reference/metrics.md lacks: %s", n.Name, line)
 				}
 			}
 			check := exec.CommandContext(stepContext(t), dir+"/promtool", "check", "metrics")
