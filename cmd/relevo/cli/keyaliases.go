@@ -7,7 +7,7 @@ import (
 )
 
 // keyAliases lists the JSON keys that other answers call by another name. encode writes the value under both names.
-// docs/operate.md lists them. Both names are stable, and the old ones travel between agents.
+// docs/reference/scripts.md lists them. Both names are stable, and the old ones travel between agents.
 var keyAliases = []struct{ parent, key, alias string }{
 	{"quorum", "leader", "arbiter"},
 	{"changes", "reason", "why"},

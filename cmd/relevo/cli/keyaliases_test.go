@@ -13,7 +13,7 @@ import (
 // TestNewNames checks that an answer has the new names beside the old ones, and that the manual
 // lists them.
 func TestNewNames(t *testing.T) {
-	manual, err := os.ReadFile("../../../docs/operate.md")
+	manual, err := os.ReadFile("../../../docs/reference/scripts.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestNewNames(t *testing.T) {
 			t.Errorf("%s: %s is %s, %s is %s", n.parent, n.key, value(n.key), n.alias, value(n.alias))
 		}
 		if row := "`" + n.key + "` | `" + n.alias + "`"; !strings.Contains(string(manual), row) {
-			t.Errorf("docs/operate.md does not have %s", row)
+			t.Errorf("docs/reference/scripts.md does not have %s", row)
 		}
 	}
 }
