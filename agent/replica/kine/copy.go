@@ -22,6 +22,7 @@ import (
 type Copy struct {
 	path         string
 	db           *sql.DB
+	flusher      Flusher
 	tx           *sql.Tx   // the open transaction; nil = none
 	insert       *sql.Stmt // prepared within tx
 	notes        revlog.Notes
@@ -56,15 +57,32 @@ func OpenCopy(ctx context.Context, path string) (*Copy, error) {
 	if err := f.Close(); err != nil {
 		return nil, fmt.Errorf("open the replica: %w", err)
 	}
-	db, err := openReadWrite(ctx, path, true, "journal_mode(WAL)", "synchronous(FULL)", "wal_autocheckpoint("+walPages+")", "cache_size(-1024)", "journal_size_limit(4194304)")
+	// Commit flushes the WAL itself. SQLite would use fsync, which also commits ext4's journal for the file's times.
+	db, err := openReadWrite(ctx, path, true, "journal_mode(WAL)", "synchronous(NORMAL)", "wal_autocheckpoint("+walPages+")", "cache_size(-1024)", "journal_size_limit(4194304)")
 	if err != nil {
 		return nil, fmt.Errorf("open the replica %s: %w", path, err)
 	}
-	c := &Copy{path: path, db: db}
-	if err := c.loadAndCheck(ctx); err != nil {
-		return nil, errors.Join(fmt.Errorf("open the replica %s: %w", path, err), db.Close())
+	c := &Copy{path: path, db: db, flusher: Flusher{Path: path}}
+	if err = c.loadAndCheck(ctx); err == nil {
+		err = c.flushLeftovers(ctx)
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("open the replica %s: %w", path, err), c.Close(ctx))
 	}
 	return c, nil
+}
+
+// flushLeftovers opens the WAL, and flushes it if it has content: the last agent may have ended between a commit and
+// its flush. The flush of a new, empty file would wait for a busy disk.
+func (c *Copy) flushLeftovers(ctx context.Context) error {
+	wal, err := c.flusher.openWAL()
+	if err != nil {
+		return err
+	}
+	if info, err := wal.Stat(); err != nil || info.Size() == 0 {
+		return err
+	}
+	return c.flusher.Flush(ctx)
 }
 
 // loadAndCheck reads the replica's state and, unless the replica is empty, runs SQLite's quick check.
@@ -89,7 +107,7 @@ func (c *Copy) Notes() revlog.Notes { return c.notes }
 // PendingBytes returns the size in bytes of the rows that wait for Commit.
 func (c *Copy) PendingBytes() int64 { return c.pendingBytes }
 
-// WriteErr returns the last error that made the replica drop uncommitted rows, such as a full disk. It is nil if
+// WriteErr returns the last error that kept rows from the disk, such as a full one. It is nil if
 // every row since OpenCopy is committed, or waits for Commit.
 func (c *Copy) WriteErr() error { return c.writeErr }
 
@@ -391,7 +409,11 @@ func (c *Copy) Commit(ctx context.Context) error {
 	if c.tx == nil {
 		return nil
 	}
-	if err := c.takeTx().Commit(); err != nil {
+	err := c.takeTx().Commit()
+	if err == nil {
+		err = c.flusher.Flush(ctx)
+	}
+	if err != nil {
 		c.writeErr = fmt.Errorf("commit to the replica: %w", err)
 		return errors.Join(c.writeErr, c.reload(context.WithoutCancel(ctx)))
 	}
@@ -454,5 +476,6 @@ func (c *Copy) takeTx() *sql.Tx {
 // Close discards what is not committed, and closes the replica, which empties the WAL.
 func (c *Copy) Close(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
+	defer c.flusher.Close()
 	return errors.Join(c.Rollback(ctx), c.db.Close())
 }

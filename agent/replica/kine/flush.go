@@ -15,7 +15,7 @@ import (
 	"syscall"
 )
 
-// Flusher brings what a running kine has committed to the disk. It only has to sync the WAL: SQLite itself syncs the
+// Flusher brings what a running kine, or a [Copy], has committed to the disk. It only has to sync the WAL: SQLite itself syncs the
 // database before it reuses the WAL, and the directory when it writes a new WAL's header.
 //
 // After a failed flush Linux counts the pages as written, so the next flush succeeds without them. SQLite would then drop
