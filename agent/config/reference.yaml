@@ -40,8 +40,8 @@ accept_lost_writes: false
 # hosts: they fail over by themselves. Read docs/two-hosts.md first. No effect with three voters.
 tiebreaker: ""
 
-# Two hosts cannot fail over automatically. true, on either: do not report that while the
-# standby is ready. No effect with three voters.
+# Without a tiebreaker, two hosts cannot fail over automatically. true, on either: do not report
+# that while the standby is ready. No effect with three voters.
 accept_manual_failover: false
 
 # Whether this host may vote. Three voters tolerate one loss, five tolerate two.

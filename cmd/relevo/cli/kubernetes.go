@@ -35,7 +35,7 @@ func newKubernetesRBACCommand(a *App) *cobra.Command {
 		Use:   "rbac",
 		Short: "Print the manifests of a read-only ServiceAccount",
 		Long: "Print manifests for `kubectl apply -f -`: a ServiceAccount relevo that can only read\n" +
-			"Services, EndpointSlices and Nodes, and the Secret with its token.",
+			"Services, EndpointSlices, Nodes and routes such as Ingresses, and the Secret with its token.",
 		Args: cobra.NoArgs,
 	}
 	rbac := kube.RBAC{}
