@@ -144,7 +144,7 @@ func (a *App) recoverServices(ctx context.Context, c *api.Client, node string, o
 	}
 	done, err := c.Do(ctx, api.Order{Verb: api.VerbLost, To: node, By: a.Env("SUDO_USER")})
 	if err != nil && !plan.hasServices { // The host may be no Kubernetes Node, or the cluster may need the new host to get a master.
-		d.Say("Warning: %s is not declared off: %s", node, sanitize.Printable(err.Error()))
+		d.Say("Warning: %[1]s is not declared off; `sudo relevo lost %[1]s` tells why", node) // The next request may get the same refusal.
 		return nil, nil
 	}
 	if err != nil {

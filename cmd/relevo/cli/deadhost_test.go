@@ -12,14 +12,14 @@ import (
 	"relevo.dev/relevo/agent/api/server"
 )
 
-// orderLog notes the verbs that it carries out. Only n2 can be declared off.
+// orderLog notes the verbs that it carries out. Only n2 can be declared off, and nothing works for v8.
 type orderLog struct {
 	*fake
 	verbs chan api.Verb
 }
 
 func (l orderLog) Do(ctx context.Context, o api.Order) (api.Done, error) {
-	if o.Verb == api.VerbLost && o.To != "n2" {
+	if o.Verb == api.VerbLost && o.To != "n2" || o.To == "v8" {
 		return api.Done{}, errors.New(o.To + " is on")
 	}
 	l.verbs <- o.Verb
@@ -55,6 +55,7 @@ func TestDeadHostIsDeclaredOffOnlyOnRequest(t *testing.T) {
 		{"remove n2 --yes --force", "remove", "pull its plug and type `sudo relevo lost n2`"},
 		{"remove n1 --off --force", "", "n1 is on"},
 		{"remove v9 --off", "remove", "v9 is not declared off"},
+		{"remove v8 --off", "", "v8 is on"},
 		{"token create --replace n2 --off", "lost token-create", "later writes are only on n2"},
 		{"token create --replace n2", "token-create", " --node n2\n"},
 		{"token create --replace n2 --yes", "token-create", "  sudo relevo deploy k3s\n"},
@@ -65,7 +66,7 @@ func TestDeadHostIsDeclaredOffOnlyOnRequest(t *testing.T) {
 		for len(log.verbs) > 0 {
 			verbs = append(verbs, string(<-log.verbs))
 		}
-		if strings.Join(verbs, " ") != c.verbs || !strings.Contains(out+errs, c.says) {
+		if strings.Join(verbs, " ") != c.verbs || !strings.Contains(out+errs, c.says) || strings.Count(out+errs, " is on\n") > 1 {
 			t.Errorf("relevo %s orders %v:\n%s%s", c.args, verbs, out, errs)
 		}
 	}
