@@ -89,6 +89,7 @@ type JobBoard struct {
 	Node     string   `json:"node"`
 	Role     Role     `json:"role"`
 	Why      string   `json:"why"`
+	Promoted bool     `json:"promoted,omitempty"` // it becomes a server, by a step of another host
 	Warnings []string `json:"warnings,omitempty"`
 	Goes     []string `json:"goes,omitempty"`  // the data that is deleted
 	Files    []string `json:"files,omitempty"` // that a change of the virtual IP edits

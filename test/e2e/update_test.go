@@ -131,7 +131,7 @@ func (n *node) runsJob(t *testing.T, args string, meanwhile func()) {
 	before, _ := n.job(t.Context())
 	n.must(t, "env $(cat /etc/environment) systemd-run --quiet --collect relevo "+args)
 	if before != nil {
-		n.waitPrints(t, "relevo update status -o json | grep -c "+before.ID+" || true", "0")
+		n.waitPrints(t, "relevo "+before.Command()+" status -o json | grep -c "+before.ID+" || true", "0")
 	}
 	meanwhile()
 	j := n.waitJob(t)

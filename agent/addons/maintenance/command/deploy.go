@@ -22,7 +22,7 @@ import (
 // NewDeployCommand returns `relevo deploy`.
 func NewDeployCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{Use: "deploy", Short: "Install k3s on the members, with standbys"}
-	cmd.AddCommand(newDeployK3sCommand(a), newJobStatusCommand(a, "deployment"), newJobStopCommand(a, "deployment"), newDeployUndoCommand(a))
+	cmd.AddCommand(newDeployK3sCommand(a), newJobStatusCommand(a, "deploy", "deployment"), newJobStopCommand(a, "deployment"), newDeployUndoCommand(a))
 	return cmd
 }
 
@@ -151,14 +151,21 @@ func newDeployUndoCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func newJobStatusCommand(a *cli.App, what string) *cobra.Command {
+// newJobStatusCommand shows the job of another command only while that runs, and so keeps its own from beginning.
+func newJobStatusCommand(a *cli.App, command, what string) *cobra.Command {
 	return cli.QueryCommand[api.Jobs]{
 		Use: "status", Short: "Show the progress of the last " + what,
 		Long: "Show the progress of the last " + what + ", on any member. Exit code 3 means that it has failed.",
-		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Jobs, error) { return c.Job(ctx) },
+		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.Jobs, error) {
+			v, err := c.Job(ctx)
+			if v.Job != nil && v.Job.State != api.JobRunning && v.Job.Command() != command {
+				v.Job = nil
+			}
+			return v, err
+		},
 		Show: func(p *cli.Printer, v api.Jobs, _ []string) {
 			if v.Job == nil {
-				p.Text("No host that answers has led a deployment or an update.")
+				p.Text("No %s runs, and the last job was none. `relevo history --audit` lists earlier ones.", what)
 			} else {
 				p.Text("%s has begun %s %s ago, which %s leads.", v.Job.By, v.Job.Name(), p.Since(v.Job.Started), v.Job.Leader)
 				p.Line()

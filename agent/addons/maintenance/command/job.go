@@ -165,7 +165,7 @@ func showPlan(p *cli.Printer, job *api.Job) {
 		change := cli.Span{Colour: cli.Faint, Text: "no"}
 		if len(job.Obstacles) > 0 {
 			change.Text = "-"
-		} else if slices.ContainsFunc(job.StepsOf(b.Node), func(s api.JobStep) bool { return s.Name == plan.Program || s.Name == plan.Resign }) {
+		} else if b.Promoted || slices.ContainsFunc(job.StepsOf(b.Node), func(s api.JobStep) bool { return s.Name == plan.Program || s.Name == plan.Resign }) {
 			change = cli.Span{Text: "yes"}
 		}
 		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: b.Node}, {Text: string(b.Role)}, change, {Text: b.Why}})

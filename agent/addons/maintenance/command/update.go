@@ -35,7 +35,7 @@ func NewUpdateCommand(a *cli.App) *cobra.Command {
 			"continue. A fault that existed before, such as a dead apt source, is reported and skipped."}
 	apply, evict, j := cmd.Flags().Bool("apply", false, "install the updates"), addEvictFlag(cmd), addJobFlags(a, cmd)
 	noMove := addNoMoveFlag(cmd)
-	cmd.AddCommand(newJobStatusCommand(a, "update"), newJobStopCommand(a, "update"))
+	cmd.AddCommand(newJobStatusCommand(a, "update", "update"), newJobStopCommand(a, "update"))
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (cli.Result, error) {
 		o := api.Order{Verb: api.VerbUpdate, Update: &api.UpdateSpec{Evict: evict.Seconds(), NoMove: *noMove}}
 		if !*apply {

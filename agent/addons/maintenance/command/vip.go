@@ -25,7 +25,7 @@ func NewVIPCommand(a *cli.App) *cobra.Command {
 		return j.run(cmd, api.Order{Verb: api.VerbVIPSet, To: args[0]})
 	})
 	group := &cobra.Command{Use: "vip", Short: "Change the virtual IP"}
-	group.AddCommand(set, newJobStatusCommand(a, "change of the virtual IP"), newJobStopCommand(a, "change of the virtual IP"))
+	group.AddCommand(set, newJobStatusCommand(a, "vip", "change of the virtual IP"), newJobStopCommand(a, "change of the virtual IP"))
 	return group
 }
 

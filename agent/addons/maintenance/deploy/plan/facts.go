@@ -113,8 +113,9 @@ type Facts struct {
 	Networks []netip.Prefix `json:"networks"`
 	Routes   []netip.Prefix `json:"routes,omitempty"` // private networks that it reaches
 	Wireless bool           `json:"wireless,omitempty"`
-	Ports    []int          `json:"ports,omitempty"` // those of [Ports] that are in use
-	Early    bool           `json:"early,omitempty"` // the clock is before the day on which relevo was built
+	Ports    []int          `json:"ports,omitempty"`     // those of [Ports] that are in use
+	UDPPorts []int          `json:"udp_ports,omitempty"` // all that are in use
+	Early    bool           `json:"early,omitempty"`     // the clock is before the day on which relevo was built
 
 	Name     string   `json:"name"`                // of its Node
 	Password bool     `json:"password,omitempty"`  // it has been a node of k3s
@@ -131,9 +132,10 @@ type Facts struct {
 	CA         string       `json:"ca,omitempty"`     // digest of the CA of the cluster that k3s here knows
 	DataDir    string       `json:"data_dir"`
 	Port       int          `json:"port"`
-	Told       []netip.Addr `json:"told,omitempty"`    // addresses that the server has for its API
-	Volumes    []string     `json:"volumes,omitempty"` // of local-path
-	Apps       []string     `json:"apps,omitempty"`    // that have their data here
+	VXLANPort  int          `json:"vxlan_port,omitempty"` // that a server here gives its cluster; release 9 does not tell
+	Told       []netip.Addr `json:"told,omitempty"`       // addresses that the server has for its API
+	Volumes    []string     `json:"volumes,omitempty"`    // of local-path
+	Apps       []string     `json:"apps,omitempty"`       // that have their data here
 
 	// The networks of a server on this host; nil if the host has an Other.
 	Pods     *Network `json:"pods,omitempty"`
@@ -156,8 +158,12 @@ type APIFacts struct {
 	SharesToken bool `json:"shares_token,omitempty"`
 }
 
-// Ports lists those that k3s needs, and two that its Traefik takes from whoever has them.
-var Ports = []int{6443, 6444, 8472, 10010, 10248, 10249, 10250, 10256, 10257, 10258, 10259, 80, 443}
+// DefaultVXLANPort is flannel's, unless K3S_FLANNEL_VXLAN_PORT names another.
+const DefaultVXLANPort = 8472
+
+// Ports lists those that k3s needs, and two that its Traefik takes from whoever has them. Release 9 reads and sends the
+// port of VXLAN only here.
+var Ports = []int{6443, 6444, DefaultVXLANPort, 10010, 10248, 10249, 10250, 10256, 10257, 10258, 10259, 80, 443}
 
 // Release is what the source of the files has.
 type Release struct {

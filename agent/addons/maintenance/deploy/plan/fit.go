@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -53,9 +54,18 @@ func (b *Board) noNode() string {
 		return "its clock " + off + ", so certificates would not hold: set it with `sudo timedatectl`"
 	}
 	for _, port := range b.Ports {
-		if port > 6443 && b.bare() {
+		if port > 6443 && port != DefaultVXLANPort && b.bare() {
 			return portTaken(port)
 		}
+	}
+	return ""
+}
+
+// vxlanConflict returns why a board that gets k3s could not use the port of VXLAN that master chooses; "" = it could.
+func (b *Board) vxlanConflict(master *Board) string {
+	port := cmp.Or(master.VXLANPort, DefaultVXLANPort)
+	if b.bare() && (slices.Contains(b.UDPPorts, port) || port == DefaultVXLANPort && slices.Contains(b.Ports, port)) {
+		return portTaken(port)
 	}
 	return ""
 }

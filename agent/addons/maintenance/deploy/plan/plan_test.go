@@ -69,6 +69,17 @@ func dropIn(key, value string) func(*Board) {
 	return func(b *Board) { b.DropIns = []api.Setting{{Key: key, Value: value, File: "a.yaml", Line: 2}} }
 }
 
+func vxlan(port int) func(*Board) { return func(b *Board) { b.VXLANPort = port } }
+
+// udp takes a port, and tells of it as [Facts] does.
+func udp(port int) func(*Board) {
+	return func(b *Board) {
+		if b.UDPPorts = []int{port}; slices.Contains(Ports, port) {
+			b.Ports = b.UDPPorts
+		}
+	}
+}
+
 func member(b *Board) { b.Member = true }
 
 func half(b *Board) { b.Marker.Whole = false }
@@ -149,6 +160,9 @@ func TestRoles(t *testing.T) {
 		"clock":                      {boards: third(func(b *Board) { b.Ahead = -time.Hour }), roles: voter3, says: "its clock differs by 1h"},
 		"clock of all":               {boards: []Board{pi(1, func(b *Board) { b.Early = true })}, says: "before this relevo was built"},
 		"port of a node":             {boards: third(func(b *Board) { b.Ports = []int{10250} }), roles: voter3, says: "port 10250"},
+		"port of VXLAN":              {boards: third(udp(8472)), roles: voter3, says: "port 8472"},
+		"unused port of VXLAN":       {boards: []Board{pi(1, vxlan(4789)), pi(2), pi(3, udp(8472))}, roles: all},
+		"chosen port of VXLAN":       {boards: []Board{pi(1, master, vxlan(4789)), pi(2), pi(3, udp(4789))}, roles: voter3, says: "port 4789"},
 		"port of a server":           {boards: third(func(b *Board) { b.Ports = []int{80, 6443} }), roles: worker3, says: "takes port 80"},
 		"one name twice":             {boards: third(func(b *Board) { b.Name = "pi2" }), roles: voter3, says: "would be called pi2"},
 		"another network":            {boards: third(func(b *Board) { b.Networks = []netip.Prefix{netip.MustParsePrefix("10.0.0.3/8")} }), roles: worker3, says: "another network"},

@@ -121,6 +121,8 @@ func (d *Draft) findMaster() {
 		d.refuse("%s has %s, which is left alone: correct that, or add standbys by hand as docs/install.md tells", m.Node, m.Other)
 	case m.noNode() != "" || !m.Candidate && m.noServer(nil, netip.Addr{}) != "":
 		d.refuse("%s cannot be the master: %s", m.Node, cmp.Or(m.noNode(), m.noServer(nil, netip.Addr{})))
+	case m.vxlanConflict(m) != "":
+		d.refuse("%s cannot be the master: %s", m.Node, m.vxlanConflict(m))
 	case m.Candidate && !m.VIP.IsValid():
 		d.refuse("%s has no virtual IP, so agents would not find the next master: set candidate.vip "+api.InConfig, m.Node)
 	case !m.Server && !m.Candidate && m.foreign(nil, netip.Addr{}) != "":
@@ -170,7 +172,7 @@ func (d *Draft) firstMaster(asked []*Board) (*Board, string) {
 }
 
 func (d *Draft) noFirstMaster(b *Board) string {
-	return cmp.Or(b.noNode(), b.foreign(nil, netip.Addr{}), b.noServer(nil, netip.Addr{}))
+	return cmp.Or(b.noNode(), b.vxlanConflict(b), b.foreign(nil, netip.Addr{}), b.noServer(nil, netip.Addr{}))
 }
 
 func (d *Draft) whyNoMaster() string {
@@ -219,7 +221,7 @@ func (d *Draft) chooseVersionAndVIP() {
 // noK3s returns why a board other than the master gets no part in its cluster.
 func (d *Draft) noK3s(b *Board) string {
 	m := d.master
-	if why := cmp.Or(b.noNode(), b.foreign(m, d.vip)); why != "" || b.CA != "" {
+	if why := cmp.Or(b.noNode(), b.vxlanConflict(m), b.foreign(m, d.vip)); why != "" || b.CA != "" {
 		return why
 	}
 	sameName := d.where(func(o *Board) bool { return o != b && o.Name == b.Name && (o.CA != "" || o == m || o.Node < b.Node) })

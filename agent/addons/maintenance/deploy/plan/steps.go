@@ -191,14 +191,14 @@ func (d *Draft) describe(j *jobs.Builder, files Release) {
 	order := []api.Role{api.RoleMaster, api.RoleStandby, api.RoleWorker, api.RoleVoter}
 	for _, role := range order {
 		for _, b := range d.where(func(b *Board) bool { return d.asked(b, role) }) {
-			out := api.JobBoard{Node: b.Node, Role: role, Why: d.roles[b.Node].why}
+			out := api.JobBoard{Node: b.Node, Role: role, Why: d.roles[b.Node].why, Promoted: d.needsPromotion(b)}
 			if d.lacks(b) {
 				out.Warnings = b.warnings(d.serves(b))
 			}
 			if d.lacks(b) && b != d.master && len(b.Settings) > 0 {
 				out.Warnings = append(out.Warnings, "its config.yaml has "+strings.Join(b.Settings, ", ")+", and only the master's settings count for the cluster: a worker drops them, and a standby with other values is not ready")
 			}
-			if d.needsPromotion(b) {
+			if out.Promoted {
 				out.Warnings = append(out.Warnings, "it becomes a server: it gets all keys of the cluster, and root there is an admin")
 			}
 			if role == api.RoleWorker && b.Member && has(b.Node, Join) && d.master.API != nil && d.master.API.SharesToken {

@@ -77,11 +77,14 @@ func (t *task) describeHost(f *plan.Facts) error {
 	if program, err := os.Stat("/proc/self/exe"); err == nil { // the package gives it the time of its source
 		f.Early = time.Until(program.ModTime()) > 24*time.Hour
 	}
-	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
-		f.Ports = append(f.Ports, listening(table, step.ReadText("/proc/net/"+table))...)
-	}
-	slices.Sort(f.Ports)
-	f.Ports = slices.Compact(f.Ports)
+	f.UDPPorts = listening("udp", step.ReadText("/proc/net/udp")+step.ReadText("/proc/net/udp6"))
+	tcp := listening("tcp", step.ReadText("/proc/net/tcp")+step.ReadText("/proc/net/tcp6"))
+	f.Ports = slices.DeleteFunc(slices.Sorted(slices.Values(plan.Ports)), func(port int) bool {
+		if port == plan.DefaultVXLANPort {
+			return !slices.Contains(f.UDPPorts, port)
+		}
+		return !slices.Contains(tcp, port)
+	})
 	links, err := lan.Look()
 	if err != nil {
 		return err
@@ -96,20 +99,30 @@ func (t *task) describeHost(f *plan.Facts) error {
 	return err
 }
 
-// listening returns those of [plan.Ports] that are taken, by a table of /proc/net. Of them only flannel's is UDP.
-func listening(table, text string) (ports []int) {
-	udp := strings.HasPrefix(table, "udp")
-	for line := range strings.Lines(text) {
+// listening returns the ports that are taken, by a table of /proc/net.
+func listening(protocol, table string) (ports []int) {
+	for line := range strings.Lines(table) {
 		f := strings.Fields(line)
-		if len(f) < 4 || !udp && f[3] != "0A" {
+		if len(f) < 4 || protocol == "tcp" && f[3] != "0A" {
 			continue
 		}
 		_, local, _ := strings.Cut(f[1], ":")
-		if port, err := strconv.ParseUint(local, 16, 16); err == nil && slices.Contains(plan.Ports, int(port)) && udp == (port == 8472) {
+		if port, err := strconv.ParseUint(local, 16, 16); err == nil {
 			ports = append(ports, int(port))
 		}
 	}
-	return ports
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
+
+// vxlanPort returns the port that a server tells its agents. Without one it reads the files that a new unit would.
+func vxlanPort(root string, server *k3s.Settings) int {
+	if server == nil {
+		// The other facts tell of unreadable settings.
+		server, _ = k3s.Read(root, systemd.Exec{Args: []string{k3s.Server}, EnvironmentFiles: []string{"/etc/default/k3s", "/etc/sysconfig/k3s"}})
+	}
+	port, _ := strconv.Atoi(server.Get("K3S_FLANNEL_VXLAN_PORT"))
+	return port
 }
 
 // Settings returns those of a host's server and agent. Without a unit they are what a new one would read: people write
@@ -151,6 +164,7 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 	s, err := Settings(found)
 	f.DataDir = s.Dir()
 	f.Port = cmp.Or(found.Port, 6443)
+	f.VXLANPort = vxlanPort("/", found.Server)
 	f.Told = found.KnownAPIAddresses
 	f.ServerUnit = found.Server != nil
 	f.AgentUnit = found.Agent != nil

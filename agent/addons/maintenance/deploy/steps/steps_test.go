@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"relevo.dev/relevo/agent/addons/maintenance/deploy/plan"
 	"relevo.dev/relevo/agent/addons/maintenance/deploy/release"
@@ -72,8 +73,21 @@ func TestListening(t *testing.T) {
    2: 00000000:0016 00000000:0000 0A 00000000:00000000
    3: 00000000:2118 00000000:0000 07 00000000:00000000
 `
-	if tcp, udp := listening("tcp6", table), listening("udp", table); !slices.Equal(tcp, []int{10250}) || !slices.Equal(udp, []int{8472}) {
+	if tcp, udp := listening("tcp", table), listening("udp", table); !slices.Equal(tcp, []int{22, 10250}) || !slices.Contains(udp, 8472) {
 		t.Error(tcp, udp)
+	}
+}
+
+func TestVXLANPortBeforeTheFirstServer(t *testing.T) {
+	root := t.TempDir()
+	if port := vxlanPort(root, nil); port != plan.DefaultVXLANPort {
+		t.Errorf("without a setting: %d", port)
+	}
+	if err := os.CopyFS(root, fstest.MapFS{"etc/default/k3s": {Data: []byte("K3S_FLANNEL_VXLAN_PORT='4789'\n")}}); err != nil {
+		t.Fatal(err)
+	}
+	if port := vxlanPort(root, nil); port != 4789 {
+		t.Errorf("with a setting: %d", port)
 	}
 }
 
