@@ -10,6 +10,9 @@ type Values struct {
 	Other string `json:"other,omitempty"` // the board that helps, or takes over
 	Name  string `json:"name,omitempty"`  // of what is no board, such as a service, a file or a condition
 	Count int    `json:"count,omitempty"` // of the claims that it lists
+	// Name has these as text too, for scripts and for release 9.
+	Seconds int    `json:"seconds,omitempty"` // until a takeover, in [CaseCountdown]
+	Term    uint64 `json:"term,omitempty"`    // that lacks the writes, in [CodeWritesLost]
 }
 
 // Case narrows a released [Code] down. Scripts compare codes, so a state keeps its code when it gets advice of its own.
@@ -43,7 +46,7 @@ const CaseFull Case = "full"
 
 // The cases of a master that does not answer.
 const (
-	CaseCountdown Case = "countdown" // [Values.Other] takes over in [Values.Name] seconds
+	CaseCountdown Case = "countdown" // [Values.Other] takes over in [Values.Seconds]
 	CaseUndecided Case = "undecided" // the arbiter has not heard the standbys yet
 )
 

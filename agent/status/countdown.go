@@ -49,6 +49,7 @@ func (in observations) explainSilentMaster(all problemList, s api.Status) proble
 		p.Code = api.CodeMasterSilentWait
 		p.Case = api.CaseCountdown
 		p.Values.Other = standby
+		p.Values.Seconds = seconds
 		p.Values.Name = fmt.Sprint(seconds)
 		p.Do = fmt.Sprintf("wait: %s takes over in %d s, unless %s starts before that", standby, seconds, p.Values.Node)
 	case f == nil || f.Young || f.Blockers.Has(lease.ReasonJustReady):

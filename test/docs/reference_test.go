@@ -153,7 +153,7 @@ func problemReference(t *testing.T, m *markdown) {
 		return placeholders.Replace(s)
 	}
 	m.line("# Problem codes\n\nEach entry of `problems` in `relevo status -o json` has a stable `code`. Match on that, not on the message.")
-	m.line("NODE, OTHER and NAME are its `values`. HOST is its `host`, or else the member that you asked. \"The details\" are its `why` and `do`.")
+	m.line("NODE, OTHER and NAME are its `values`; a number in NAME is also there as `seconds` or `term`. HOST is its `host`, or else the member that you asked. \"The details\" are its `why` and `do`.")
 	m.line("A variant, after a dot or with a `case`, shows a meaning only if it differs from that of its code.")
 	source := readFile(t, "agent/api/codes.go")
 	missing := len(problemCode.FindAllString(source, -1))

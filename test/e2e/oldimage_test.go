@@ -50,7 +50,7 @@ func TestOldImageAsync(t *testing.T) {
 	s, err := n4.status(stepContext(t))
 	ok(t, err)
 	for _, p := range s.Problems {
-		if p.Code == api.CodeWritesLost && p.Values.Name != fmt.Sprint(c.term+1) {
+		if p.Code == api.CodeWritesLost && p.Values.Term != c.term+1 {
 			t.Errorf("false alarm: %+v", p)
 		}
 	}
@@ -170,7 +170,7 @@ func (c *cluster) waitLossOn(keeper *node, term uint64) (p api.Problem) {
 				return err
 			}
 			i := slices.IndexFunc(s.Problems, func(p api.Problem) bool {
-				return p.Code == api.CodeWritesLost && p.Values == api.Values{Node: keeper.Name, Name: fmt.Sprint(term)}
+				return p.Code == api.CodeWritesLost && p.Values == api.Values{Node: keeper.Name, Term: term, Name: fmt.Sprint(term)}
 			})
 			if i < 0 {
 				return fmt.Errorf("the problems are %+v", s.Problems)

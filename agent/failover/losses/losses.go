@@ -221,7 +221,7 @@ func (l *Ledger) update(change func([]entry) []entry) error {
 func (l *Ledger) Problems() (problems []api.Problem) {
 	node := l.cluster.Config.Node
 	for _, e := range *l.entries.Load() {
-		about := api.Values{Node: node, Name: strconv.FormatUint(e.Term, 10)}
+		about := api.Values{Node: node, Term: e.Term, Name: strconv.FormatUint(e.Term, 10)}
 		if !e.isOpen() || slices.ContainsFunc(problems, func(p api.Problem) bool { return p.Values == about }) {
 			continue
 		}

@@ -25,6 +25,7 @@ type problemKind struct {
 	code     api.Code
 	variant  api.Case
 	values   api.Values
+	why      string
 }
 
 // foldProblems merges a problem that many hosts or services have into its first occurrence, which then names the others.
@@ -59,7 +60,7 @@ func foldProblems(problems []api.Problem) []api.Problem {
 // sentences, since their names, addresses and measurements differ between hosts.
 func splitProblem(p api.Problem) (kind problemKind, subject string) {
 	if p.Code == api.CodeUnannounced {
-		return problemKind{severity: p.Severity, code: p.Code, values: api.Values{Other: p.Why}}, strings.TrimPrefix(p.Host+": "+p.Values.Name, ": ")
+		return problemKind{severity: p.Severity, code: p.Code, why: p.Why}, strings.TrimPrefix(p.Host+": "+p.Values.Name, ": ")
 	}
 	if p.FromReconciler() {
 		return problemKind{severity: p.Severity, code: p.Code, variant: p.Case, values: api.Values{Node: p.Values.Node}}, api.AppTitle(p.Values.Name)

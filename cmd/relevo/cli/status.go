@@ -176,8 +176,8 @@ func addFailoverDetails(rows *detailTable, s api.Status) {
 	countdown := slices.IndexFunc(s.Problems, func(p api.Problem) bool { return p.Case == api.CaseCountdown })
 	switch failover := s.Failover; {
 	case countdown >= 0:
-		values := s.Problems[countdown].Values // Other is the successor, and Name the seconds that are left.
-		rows.add("Failover", fmt.Sprintf("to %s in %s s", values.Other, values.Name))
+		values := s.Problems[countdown].Values
+		rows.add("Failover", fmt.Sprintf("to %s in %d s", values.Other, values.Seconds))
 	case failover.Manual:
 		rows.add("Failover", "manual, as accepted: an operator can promote "+failover.To)
 	case failover.Possible && failover.Pair != nil:
