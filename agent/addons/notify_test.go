@@ -21,7 +21,7 @@ import (
 	"relevo.dev/relevo/test/testcluster"
 )
 
-const allWell = `Problems: 0\.`
+const allWell = `\nThere is nothing to do\.\n`
 
 // TestNotifySenderDies: the master, which also sends, loses power. The hooks get the same message, and the
 // heartbeat continues.
@@ -34,7 +34,7 @@ func TestNotifySenderDies(t *testing.T) {
 		v3.InstallHook()
 		n1.MustOrder(api.Order{Verb: api.VerbNotifyAdd, Notify: &api.NotifySpec{URL: "http://" + o.ip + "/ping", Heartbeat: true}})
 		n1.Crash()
-		n := o.gets(time.Minute, `^critical \[home\] n1 failed, and n2 took over after \d+ s\n`, "Hosts unreachable now: n1", "Also: if n2 fails, Kubernetes stays down", "n2 is master")
+		n := o.gets(time.Minute, `^critical \[home\] n1 failed, and n2 took over after \d+ s\nDo: check the power and the network of n1;`, "If n2 fails too, Kubernetes stays down")
 		pings := len(o.At("/ping"))
 		o.getsNothing(4 * time.Minute)
 		if got := len(o.At("/ping")) - pings; got != 4 {
@@ -56,7 +56,7 @@ func TestNotifyShortFailure(t *testing.T) {
 		n1.Crash()
 		time.Sleep(15 * time.Second)
 		n1.Boot()
-		o.gets(time.Minute, `^warning \[home\] n1 failed, and n2 took over after \d+ s\n`, "All members are up")
+		o.gets(time.Minute, `^warning \[home\] n1 failed, and n2 took over after \d+ s\n`, allWell)
 		o.getsNothing(3 * time.Minute)
 		n1.MustOrder(api.Order{Verb: api.VerbSwitchover, To: "n1"})
 		o.getsNothing(2 * time.Minute)
@@ -94,7 +94,7 @@ func TestNotifyStandbyBreaks(t *testing.T) {
 			time.Sleep(time.Second)
 			return strings.Contains(n1.Says(), "a unit is missing")
 		})
-		o.gets(time.Minute, `^critical \[home\] Kubernetes runs, but cannot fail over: the standby n2 is not ready\n`, "a unit is missing")
+		o.gets(time.Minute, `^critical \[home\] the standby n2 is not ready; Kubernetes runs, but cannot fail over\n`, "a unit is missing")
 		o.getsNothing(time.Minute)
 		for _, h := range w.Hosts {
 			h.Crash()
@@ -123,7 +123,7 @@ func TestNotifyNoQuorum(t *testing.T) {
 		n1, n2, v3 := w.Host("n1"), w.Host("n2"), w.Host("v3")
 		n1.Crash()
 		n2.Crash()
-		o.gets(time.Minute, `^critical \[home\] Kubernetes is down, unless only v3 is cut off: n1 and n2 are unreachable`, "Problem: n1 is unreachable", "Problem: n2 is unreachable")
+		o.gets(time.Minute, `^critical \[home\] Kubernetes seems to be down: v3 cannot reach n1 and n2\nDo: switch n1 and n2 on`)
 		o.getsNothing(2 * time.Minute)
 
 		second, stop := newOwner(w, "10.0.0.201")
@@ -136,7 +136,7 @@ func TestNotifyNoQuorum(t *testing.T) {
 		n2.Boot()
 		second.gets(90*time.Second, "Resolved: Kubernetes runs again", "Resolved: n1 is back", allWell)
 		v3.Crash()
-		second.gets(time.Minute, `\] Kubernetes runs, but cannot fail over: v3 is unreachable\n`)
+		second.gets(time.Minute, `\] v3 is unreachable; Kubernetes runs, but cannot fail over\n`)
 		o.getsNothing(time.Minute)
 	})
 }
@@ -145,7 +145,7 @@ func TestNotifyPartition(t *testing.T) {
 	notified(t, "n1 n2 v3", func(t *testing.T, w *testcluster.World, o *owner) {
 		n1, v3 := w.Host("n1"), w.Host("v3")
 		o.pullCable(n1, true)
-		o.gets(time.Minute, "n1 is unreachable")
+		o.gets(time.Minute, "n1 failed")
 		o.getsNothing(2 * time.Minute)
 		// The cable returns at the worst moment: as n1 connects to the owner, with its message that the others are lost.
 		var connected atomic.Bool
@@ -186,7 +186,7 @@ func TestNotifyFlapping(t *testing.T) {
 		var last api.Notification
 		for range count {
 			last = o.gets(0)
-			if strings.Contains(last.Message, "no quorum") {
+			if strings.Contains(last.Message, "to be down") {
 				t.Error("the view of a host without a cable was sent")
 			}
 			flapped = flapped || strings.Contains(last.Message, "Flapping: ")
@@ -255,11 +255,11 @@ func TestNotifyTargetDown(t *testing.T) {
 			t.Errorf("the secret is in %s", public)
 		}
 		n1.Crash()
-		second.gets(time.Minute, `n1 is unreachable\n`)
+		second.gets(time.Minute, "n1 failed")
 		second.getsNothing(time.Minute)
 		o.cutOff(false, v3)
 		o.gets(4*time.Minute, "door.service")
-		o.gets(time.Minute, "n1 is unreachable", "Seen from n2")
+		o.gets(time.Minute, "n1 failed", "Seen from n2")
 		second.gets(time.Minute, "Resolved: n1 cannot deliver")
 		o.getsNothing(time.Minute)
 	})
@@ -301,7 +301,7 @@ func TestNotifyNewHosts(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "v3"} {
 			w.Host(name).Crash()
 		}
-		o.gets(3*time.Minute, "^critical .*Kubernetes is down", "Seen from v4")
+		o.gets(3*time.Minute, "^critical .*Kubernetes seems to be down", "Seen from v4")
 	})
 }
 

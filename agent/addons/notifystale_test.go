@@ -1,7 +1,6 @@
 package addons_test
 
 import (
-	"encoding/json"
 	"net"
 	"slices"
 	"strings"
@@ -18,12 +17,8 @@ func (o *owner) getsNoAlarm(codes ...api.Code) {
 	o.w.T.Helper()
 	time.Sleep(5 * time.Minute)
 	for range o.unread() {
-		var n api.Notification
-		if err := json.Unmarshal([]byte(o.unread()[0].Body), &n); err != nil {
-			o.w.T.Fatal(err)
-		}
-		o.read++
-		o.w.T.Logf("%s: %s", n.Sender, n.Title)
+		n := o.next()
+		o.w.T.Logf("%s: %s", n.Sender, n.Message)
 		if slices.ContainsFunc(n.Problems, func(a api.Alert) bool { return a.State == api.AlertBegan && slices.Contains(codes, a.Code) }) {
 			o.w.T.Errorf("%s has sent an alarm that is over: %s", n.Sender, n.Title)
 		}

@@ -59,17 +59,28 @@ func (o *owner) subscribe(on *testcluster.Host) api.Done {
 
 func (o *owner) unread() []inbox.Message { return o.At(secretPath)[o.read:] }
 
+// next reads one message, which must be fit for a phone.
+func (o *owner) next() (n api.Notification) {
+	t := o.w.T
+	t.Helper()
+	if err := json.Unmarshal([]byte(o.unread()[0].Body), &n); err != nil {
+		t.Fatal(err)
+	}
+	o.read++
+	if err := inbox.CheckWording(n); err != nil {
+		t.Error(err)
+	}
+	return n
+}
+
 // gets waits for the next message, which must match each pattern.
 func (o *owner) gets(within time.Duration, patterns ...string) (n api.Notification) {
 	t := o.w.T
 	t.Helper()
 	begin := time.Now()
 	o.w.Until(within, "a message with "+strings.Join(patterns, ", "), func() bool { return len(o.unread()) > 0 })
-	if err := json.Unmarshal([]byte(o.unread()[0].Body), &n); err != nil {
-		t.Fatal(err)
-	}
-	o.read++
-	text := string(n.Severity) + " " + n.Title + "\n" + n.Message
+	n = o.next()
+	text := string(n.Severity) + " " + n.Message
 	t.Logf("after %v: %s", time.Since(begin).Round(time.Second), text)
 	for _, pattern := range patterns {
 		if !regexp.MustCompile(pattern).MatchString(text) {

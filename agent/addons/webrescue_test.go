@@ -123,7 +123,7 @@ func TestPhoneRecovers(t *testing.T) {
 		phone := b.login(b.link(n2, "phone", api.Admin))
 		w.Host("n1").Crash()
 		w.Host("v3").Crash()
-		o.gets(time.Minute, "^critical .*\n.*https://"+n2.IP+":7443/\n")
+		o.gets(time.Minute, "^critical .*\nDo: .*\n.*https://"+n2.IP+":7443/\n")
 		phone.want("status", "", 200, `"rescue":{"verb":"recover","node":"n2"`)
 		early := phone.plan(`"verb":"recover"`)
 		if early.Possible || early.Wait < 30 || early.Wait > 120 {

@@ -64,7 +64,7 @@ type Notification struct {
 	State    AlertState `json:"state"` // of the first problem
 	Severity Severity   `json:"severity"`
 	Title    string     `json:"title"`
-	Message  string     `json:"message"` // plain text
+	Message  string     `json:"message"` // plain text; it begins with the title
 	Problems []Alert    `json:"problems"`
 	Open     int        `json:"open"` // causes that were reported and have not ended
 	// Failovers lists those since the last notification, oldest first.

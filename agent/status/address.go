@@ -115,7 +115,7 @@ func addressProblem(out *problemList, s api.Status) {
 	if s.VIP != nil && s.VIP.Missing {
 		do := "`journalctl -u relevo` on " + s.VIP.Holder + " tells why"
 		if s.Failover.Possible {
-			do += "; `sudo relevo switchover` gives the term to another host"
+			do += "; `sudo relevo switchover` lets another host take over"
 		}
 		out.critical(api.CodeVIPMissing, about{Node: s.VIP.Holder},
 			"the master "+s.VIP.Holder+" does not have the virtual IP, "+s.VIP.Address,

@@ -48,7 +48,7 @@ func fullRunTest(t *testing.T, c *cluster) {
 	// Whenever a page is freed, the agent gets a new spare file. So each one is taken.
 	standby.must(t, `systemd-run --unit take sh -c 'while :; do mv --backup=numbered /run/relevo/lease.spare /run/taken 2>/dev/null; sleep 0.2; done'`)
 	standby.must(t, "mount -o remount,size=64M /run; ! cat /dev/zero >>/run/fill")
-	waitUnready("/run cannot take the lease")
+	waitUnready("/run cannot be written")
 	standby.must(t, "rm /run/fill; systemctl stop take")
 	c.waitHealed()
 

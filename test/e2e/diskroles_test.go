@@ -94,7 +94,7 @@ func (r *diskRound) replaceSender() {
 	waitMessage(`"state":"ended"`)
 	for i, message := range in.At("/hook") {
 		t.Log(message.Body)
-		if i >= told && strings.Contains(message.Body, "Kubernetes is down") {
+		if i >= told && (strings.Contains(message.Body, "Kubernetes is down") || strings.Contains(message.Body, "seems to be down")) {
 			t.Error("that is a false alarm")
 		}
 	}

@@ -126,7 +126,7 @@ func (l *homeLab) awaitAlarm(t *testing.T) {
 	for _, path := range alarmPaths {
 		ok(t, hosts.Until(within(t, 150*time.Second), "the alarm at "+path, func(context.Context) error {
 			got := l.inbox.At(path)
-			if !slices.ContainsFunc(got[before[path]:], func(m inbox.Message) bool { return strings.Contains(m.Body, "Problem:") }) {
+			if !slices.ContainsFunc(got[before[path]:], func(m inbox.Message) bool { return strings.Contains(m.Body, "Do: ") }) {
 				return fmt.Errorf("it has %+v", got)
 			}
 			return nil

@@ -59,7 +59,7 @@ func TestNotify(t *testing.T) {
 			}))
 		}
 		t.Logf("after %.0f s:\n%s", time.Since(begin).Seconds(), in.At(inbox.MailPath)[count-1].Body)
-		n4.waitPrints(t, "curl -sS 'http://127.0.0.1:2586/s3cret/raw?poll=1' | tail -1", text)
+		n4.waitPrints(t, "curl -sS 'http://127.0.0.1:2586/s3cret/json?poll=1' | tail -1", text)
 	}
 
 	ok(t, n3.WriteFile(stepContext(t), "/etc/relevo/hooks.d/note", []byte("#!/bin/sh\n[ $RELEVO_EVENT != problem ] || echo $RELEVO_STATUS $RELEVO_NODE >>/root/problems\n"), 0o755))
@@ -77,7 +77,7 @@ relevo notify add --heartbeat http://%[4]s/ping`, token, n4.IP, mail.Addr(), web
 
 	c.waitSteady(2 * time.Minute)
 	ok(t, n1.PowerCut(stepContext(t)))
-	allGet(2, "Problem: n1 is unreachable")
+	allGet(2, "the network of n1")
 	n3.waitPrints(t, "cat /root/problems", "began n1")
 	ok(t, n1.Boot(stepContext(t)))
 	allGet(3, "Resolved: n1 is back")

@@ -116,7 +116,7 @@ func (w *walkLab) loseMaster(t *testing.T) {
 		t.Errorf("relevo has replaced no pod: %+v", loss)
 	}
 	n := waitFailoverMessage(t, in)
-	if f := n.Failovers[0]; f.Failed != master.Name || f.Successor != standby.Name || !f.Lossless || !strings.Contains(n.Message, "Hosts unreachable now: "+master.Name) {
+	if f := n.Failovers[0]; f.Failed != master.Name || f.Successor != standby.Name || !f.Lossless || !strings.Contains(n.Message, master.Name+" failed, and ") {
 		t.Errorf("the message has %+v", n.Failovers)
 	}
 	services := serviceURLs{"wiki/wiki": wikiURL + "pages/text"}

@@ -147,7 +147,7 @@ func TestWorkloads(t *testing.T) {
 	b.Inspect("workloads-incident")
 	message := waitFailoverMessage(t, in)
 	t.Logf("the message came %.0f s after the cut", message.At.Sub(cut).Seconds())
-	if !strings.HasPrefix(message.Message, "Do: switch n1 on") || !strings.Contains(message.Message, "\n- and 5 more,") {
+	if !strings.Contains(message.Message, " down\nDo: switch n1 on") || !strings.Contains(message.Message, "\nServices: ") {
 		t.Error("the message lacks the advice, or a service")
 	}
 

@@ -47,7 +47,7 @@ func judgeRunSpace(space host.RunSpace, kind config.Kind) []controlplane.Obstacl
 		found.What = "/run has too many files, so units cannot start"
 		found.Do = "delete those that fill it, which `sudo du -x --inodes /run | sort -n | tail` shows, or reboot the host"
 	case space.ReserveErr != nil:
-		found.What = "/run cannot take the lease (" + space.ReserveErr.Error() + ")"
+		found.What = "/run cannot be written (" + space.ReserveErr.Error() + ")"
 	case space.NoBytes && traits(kind).Pods:
 		found.What = "/run is full, so the containers of the control plane cannot start"
 	case space.NoBytes:

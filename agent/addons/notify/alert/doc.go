@@ -4,8 +4,8 @@
 //	cause.go    groups the problems of a status by cause, and tells how long each may last
 //	watcher.go  turns a series of observations into beginnings, flapping and endings
 //	failover.go finds the failovers that were not reported yet, and describes them
-//	incident.go holds a message back while services return, and lists them
-//	followup.go limits an incident to three messages
+//	incident.go holds a message back while services return
+//	followup.go limits an incident to two messages
 //	words.go    rewords problems for a reader who is at no host
 //	message.go  the text of a notification
 //	ledger.go   what was reported and what awaits delivery; every member has a replica

@@ -3,7 +3,6 @@ package alert
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -66,43 +65,29 @@ func failoverTitle(r api.FailoverReport) string {
 	return fmt.Sprintf("%s failed, and %s took over after %.0f s", r.Failed, r.Successor, r.Seconds)
 }
 
-// failoverText tells what happened, and what it cost.
-func failoverText(r api.FailoverReport, c api.Change, o Observation) string {
-	removed := !slices.ContainsFunc(o.Members, func(m Member) bool { return m.Node == c.Previous })
-	text := "Failover: " + failoverTitle(r) + "."
-	if c.Released || c.By != "" {
-		text += "\n  Why: " + sanitize.Line(sanitize.Text(c.Reason, 200), 200)
+// failoverAdvice tells what a failover leaves to the owner.
+func failoverAdvice(r api.FailoverReport, members []Member) (lines []string) {
+	removed := !slices.ContainsFunc(members, func(m Member) bool { return m.Node == r.Failed })
+	if removed { // to start it could make a second master
+		lines = append(lines, "Keep "+r.Failed+" switched off: it is no longer a member.")
 	}
 	switch {
-	case !r.Served:
-	case r.Lossless:
-		text += "\n  Nothing was lost that Kubernetes had saved."
-	case removed: // to start it could make a second master
-		text += "\n  The last changes in Kubernetes may be missing."
+	case !r.Served || r.Lossless:
+	case removed:
+		lines = append(lines, "The last changes in Kubernetes may be missing.")
 	default:
-		text += "\n  The last changes in Kubernetes may be missing: `sudo relevo diff-lost` on " + r.Failed + " lists them."
+		lines = append(lines, "The last changes in Kubernetes may be missing: `sudo relevo diff-lost` on "+r.Failed+" lists them.")
 	}
-	if removed {
-		text += "\n  " + r.Failed + " is no longer a member: keep it switched off."
-	}
-	return text
+	return lines
 }
 
-// stillDown names the hosts that do not work.
-func stillDown(s api.Status) string {
-	var names []string
-	otherwise := "All members are up."
-	for _, p := range s.Problems {
-		switch {
-		case p.Code == api.CodeDiskFailed:
-			otherwise = "All members answer, but the disk of " + sanitize.Line(p.Values.Node, 64) + " has failed."
-		case namesAbsentHosts(p):
-			names = append(names, hostsOf(p)...)
-		}
+// failoverFacts tells of the failovers but the newest so many, which the title has, and what a further one would do.
+func failoverFacts(failovers []api.FailoverReport, titled int, s api.Status) (lines []string) {
+	for _, r := range failovers[:len(failovers)-titled] {
+		lines = append(lines, "Also: "+failoverTitle(r))
 	}
-	if len(names) == 0 {
-		return otherwise
+	if titled > 0 && serves(s) && cannotFailOver(s) {
+		lines = append(lines, "If "+s.Master.Node+" fails too, Kubernetes stays down.")
 	}
-	slices.Sort(names)
-	return "Hosts unreachable now: " + sanitize.Line(strings.TrimSpace(api.SomeOf(slices.Compact(names))), 400) + "."
+	return lines
 }

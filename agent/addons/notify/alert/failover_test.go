@@ -32,7 +32,7 @@ func TestEachFailoverIsReportedOnce(t *testing.T) {
 	s.step(nil)
 	s.Watcher = Watcher{} // another sender
 	s.see(time.Minute)
-	if len(s.sent) != 1 || s.sent[0].State != api.AlertFailover || !strings.Contains(s.sent[0].Message, "may be missing: `sudo relevo diff-lost` on a lists them.\nAll members are up.") {
+	if len(s.sent) != 1 || s.sent[0].State != api.AlertFailover || !strings.Contains(s.sent[0].Message, " s\nThe last changes in Kubernetes may be missing: `sudo relevo diff-lost` on a lists them.\n") {
 		t.Errorf("%+v", s.sent)
 	}
 	s.Watcher = Watcher{}
@@ -42,15 +42,14 @@ func TestEachFailoverIsReportedOnce(t *testing.T) {
 	s.masterIs(api.Change{Previous: "b", Holder: "a", Automatic: true}) // its promotion fails
 	s.masterIs(api.Change{Previous: "a", Holder: "c", Automatic: true, Released: true, ServedAt: at})
 	s.see(time.Minute, problem(api.CodeBoardLost, "b"))
-	if len(s.sent) != 1 || !strings.Contains(s.sent[0].Message, "b failed, and a could not take over") || !strings.Contains(s.sent[0].Message, "Hosts unreachable now: b.") {
+	if len(s.sent) != 1 || !strings.Contains(s.sent[0].Message, "b failed, and a could not take over") || !strings.Contains(s.sent[0].Message, "b is unreachable") {
 		t.Errorf("%+v", s.sent)
 	}
 }
 
 func TestRemovedMasterStaysOff(t *testing.T) {
-	c := api.Change{Term: 2, Holder: "a", Previous: "gone"}
-	text := failoverText(api.FailoverReport{Failed: "gone", Successor: "a", Served: true}, c, Observation{Members: []Member{{Node: "a"}}})
-	if strings.Contains(text, "diff-lost") || !strings.Contains(text, "keep it switched off") {
+	text := strings.Join(failoverAdvice(api.FailoverReport{Failed: "gone", Successor: "a", Served: true}, []Member{{Node: "a"}}), "\n")
+	if strings.Contains(text, "diff-lost") || !strings.Contains(text, "Keep gone switched off") {
 		t.Error(text)
 	}
 }
@@ -68,15 +67,15 @@ func TestNoAllClearInAnOutage(t *testing.T) {
 	s.expect(t, "Resolved: b is back; Kubernetes is down")
 }
 
-func TestEffectComesFirst(t *testing.T) {
+func TestTitleSaysWhatIsDown(t *testing.T) {
 	unplugged := api.Problem{Severity: api.Critical, Code: api.CodeNoNetwork, What: "this host has no network: nothing is connected to eth0"}
 	serving, unknown := &api.Master{Node: "a", API: "ok"}, &api.Master{Node: "a", State: api.MasterUnknown}
 	lost := problem(api.CodeBoardLost, "b")
 	for want, status := range map[string]api.Status{
-		"Kubernetes is down, unless only c is cut off: c has no network: nothing is connected to eth0":       {Master: unknown, Problems: []api.Problem{unplugged}},
-		"Kubernetes is down, unless only c is cut off: a and b are unreachable, and too few voters are left": {Problems: []api.Problem{{Severity: api.Critical, Code: api.CodeNoQuorum, Values: api.Values{Node: "a, b"}}}},
-		"Kubernetes is down: no-master ":                          {Quorum: api.Quorum{HaveQuorum: true}, Problems: []api.Problem{problem(api.CodeNoMaster, "")}},
-		"Kubernetes runs, but cannot fail over: b is unreachable": {Master: serving, Quorum: api.Quorum{HaveQuorum: true}, Problems: []api.Problem{lost}},
+		"Kubernetes seems to be down: c has no network: nothing is connected to eth0": {Master: unknown, Problems: []api.Problem{unplugged}},
+		"Kubernetes seems to be down: c cannot reach a and b":                         {Problems: []api.Problem{{Severity: api.Critical, Code: api.CodeNoQuorum, Values: api.Values{Node: "a, b"}}}},
+		"Kubernetes is down: no-master ":                                              {Quorum: api.Quorum{HaveQuorum: true}, Problems: []api.Problem{problem(api.CodeNoMaster, "")}},
+		"b is unreachable; Kubernetes runs, but cannot fail over":                     {Master: serving, Quorum: api.Quorum{HaveQuorum: true}, Problems: []api.Problem{lost}},
 	} {
 		s := newSender("c")
 		s.Status.Term, s.Status.Master, s.Status.Quorum = 1, status.Master, status.Quorum

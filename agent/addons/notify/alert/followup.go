@@ -8,11 +8,11 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// The first message of an incident says what has failed, the second how that has turned out, and the third that it is
-// over. What lies between them joins the next one. Only an alarm is never postponed.
+// The first message of an incident says what has failed, and the second that it is over. What lies between them joins the
+// second. Only an alarm is never postponed.
 
 // maxMessages is how many an incident gets, however many services it touches.
-const maxMessages = 3
+const maxMessages = 2
 
 // incidentHost returns the host whose failure a cause is about, or "".
 func incidentHost(key string) string {
@@ -65,10 +65,13 @@ func (l Ledger) countMessage(changes []change, failovers []api.Change) map[strin
 	return numbers
 }
 
-// isSurplus reports whether a change only rounds off an incident that has had all its messages.
+// isSurplus reports whether a change only rounds off an incident that has had all its messages. The owner's own decision
+// about a loss leaves the last message to the return of the host.
 func (l Ledger) isSurplus(c change) bool {
 	host := incidentHost(c.key)
-	return host != "" && c.state == api.AlertEnded && !c.isAlarm() && c.key != downPrefix+host && l.messagesAbout(host) >= maxMessages
+	_, isAbsent := l.find(hostPrefix + host)
+	return host != "" && c.state == api.AlertEnded && !c.isAlarm() && c.key != downPrefix+host &&
+		(l.messagesAbout(host) >= maxMessages || isAbsent && c.key == movedPrefix+host)
 }
 
 // hasDown reports whether services of a host are down, or were when that was last known.
@@ -90,11 +93,7 @@ func (w *Watcher) postpones(a analysis, c change) bool {
 	if host == "" {
 		return c.problems[0].FromReconciler() && w.awaitsOtherServices(a, c)
 	}
-	told := a.ledger.messagesAbout(host)
-	if told == 0 || c.isAlarm() {
-		return false
-	}
-	return w.areReturning(a, host) || (told == maxMessages-1 && w.hasDown(host))
+	return a.ledger.messagesAbout(host) > 0 && !c.isAlarm() && w.hasDown(host)
 }
 
 // awaitsOtherServices reports whether the problem of one service waits for those of others. They begin and end one by

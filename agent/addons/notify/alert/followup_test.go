@@ -8,12 +8,11 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/test/inbox"
 )
 
-const (
-	turn         = 4 * time.Second // that each service takes to move, to start or to be copied
-	shortMessage = 1200            // bytes
-)
+// turn is the time that each service takes to move, to start or to be copied.
+const turn = 4 * time.Second
 
 // outage is the loss of the host b, on which all services run. Its times count from that loss.
 type outage struct {
@@ -133,7 +132,7 @@ func senderBefore(o outage) *sender {
 
 func transcript(sent []api.Notification) (text string) {
 	for _, n := range sent {
-		text += n.Title + "\n" + n.Message + "\n\n"
+		text += n.Message + "\n\n"
 	}
 	return text
 }
@@ -150,7 +149,7 @@ func lastNews(sent []api.Notification, key string) (state api.AlertState) {
 	return state
 }
 
-func TestIncidentIsThreeShortMessages(t *testing.T) {
+func TestIncidentIsTwoShortMessages(t *testing.T) {
 	var outages []outage
 	for _, services := range []int{1, 12, 100} {
 		for _, takeover := range []time.Duration{0, 15 * time.Second, 4 * time.Minute} {
@@ -166,12 +165,16 @@ func TestIncidentIsThreeShortMessages(t *testing.T) {
 		t.Run(fmt.Sprintf("%+v", o), func(t *testing.T) {
 			s := senderBefore(o)
 			o.play(s, o.accepted()+5*time.Minute)
-			if len(s.sent) > maxMessages || len(s.ledger.Open) > 0 || s.Interval() != idleInterval {
+			allowed := maxMessages
+			if o.takeover > settleTime { // That services are down is a further alarm, after the one of the outage.
+				allowed++
+			}
+			if len(s.sent) > allowed || len(s.ledger.Open) > 0 || s.Interval() != idleInterval {
 				t.Errorf("%d messages, and %d causes are left open", len(s.sent), len(s.ledger.Open))
 			}
 			for _, n := range s.sent {
-				if size := len(n.Title + n.Message); size > shortMessage {
-					t.Errorf("a message has %d bytes", size)
+				if err := inbox.CheckWording(n); err != nil {
+					t.Error(err)
 				}
 			}
 			if lastNews(s.sent[:1], hostPrefix+"b") != api.AlertBegan || lastNews(s.sent, downPrefix+"b") == api.AlertBegan {
@@ -195,23 +198,23 @@ func TestIncidentIsThreeShortMessages(t *testing.T) {
 	}
 }
 
-func TestThreeMessagesTellTheStory(t *testing.T) {
+func TestTwoMessagesTellTheStory(t *testing.T) {
 	o := outage{services: 100, takeover: 15 * time.Second, returned: time.Hour}
 	s := senderBefore(o)
 	o.play(s, o.accepted()-time.Minute)
 	t.Log(transcript(s.sent))
-	if len(s.sent) != 3 || !strings.HasSuffix(s.sent[0].Title, "services that ran on b are down") {
-		t.Fatal("the first of three is not the alarm")
+	if len(s.sent) != 2 || !strings.HasSuffix(s.sent[0].Title, "services that ran on b are down") {
+		t.Fatal("the first of two is not the alarm")
 	}
-	if !strings.Contains(s.sent[1].Message, "- and 96 more, 96 of them running") {
-		t.Error("the second does not count the services")
+	if !strings.Contains(s.sent[1].Message, "\nStill: b is unreachable (and 1 more)\n") {
+		t.Error("the second hides that the host is still off")
 	}
 	s.sent = s.sent[1:]
-	s.expect(t, "Resolved: all services run again", "Resolved: b is back")
+	s.expect(t, "Resolved: all services run again")
 
 	o.takeover = 0
 	o.play(s, o.accepted()-time.Minute) // Nobody has accepted the loss, and b fails again.
-	if len(s.sent) != 3 {
+	if len(s.sent) != 2 {
 		t.Errorf("the next incident has:\n%s", transcript(s.sent))
 	}
 }
@@ -251,7 +254,17 @@ func TestSameProblemOfAHundredServices(t *testing.T) {
 	}
 	s.see(time.Hour)
 	text := transcript(s.sent)
-	if len(s.sent) != maxMessages || len(text) > 2*shortMessage || len(s.ledger.Open) > 0 {
+	if len(s.sent) != 3 || len(text) > 1200 || len(s.ledger.Open) > 0 {
 		t.Error(text)
 	}
+}
+
+func TestAcceptedLossLeavesTheEndToTheHost(t *testing.T) {
+	lost := problem(api.CodeBoardLost, "b")
+	s := newSender("a")
+	s.servicesAre(0, "")
+	s.see(time.Minute, lost, problem(api.CodeWorkloadsMoved, "b"))
+	s.see(time.Hour, lost)
+	s.see(time.Hour)
+	s.expect(t, "b is unreachable (and 1 more)", "Resolved: b is back")
 }

@@ -3,11 +3,9 @@ package alert
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // The failure of a host begins with one message. It waits while the cluster is still helping itself, and then tells what needs a
@@ -21,7 +19,7 @@ const (
 	settleTime = 90 * time.Second
 	// settleObservations is how many it takes to believe a change.
 	settleObservations = 2
-	// maxNamed is how many services get a line of their own.
+	// maxNamed is how many services are named one by one.
 	maxNamed = 4
 )
 
@@ -108,59 +106,4 @@ func runningText(s *api.WorkloadSummary) string {
 		return "all services run"
 	}
 	return fmt.Sprintf("%d of %d services run", s.Running, s.Total)
-}
-
-// incidentLines returns the beginning of a message: what a person has to do, and the services of the hosts that the
-// message is about.
-func incidentLines(o Observation, changes []change, failovers []api.Change) (lines []string) {
-	var hosts []string
-	for _, c := range failovers {
-		hosts = append(hosts, c.Previous)
-	}
-	for _, c := range changes {
-		p := c.problems[0]
-		if c.state == api.AlertEnded && p.Code != api.CodeWorkloadsDown {
-			continue
-		}
-		if p.LeadsIncident() && p.Do != "" {
-			lines = append(lines, "Do: "+clean(p).Do)
-		}
-		if p.LeadsIncident() || strings.HasPrefix(c.key, hostPrefix) || strings.HasPrefix(c.key, diskPrefix) {
-			hosts = append(hosts, p.Values.Node)
-		}
-	}
-	if !o.knowsWorkloads() {
-		return lines
-	}
-	workloads := slices.DeleteFunc(slices.Clone(o.Status.Workloads.Affected), func(w api.WorkloadStatus) bool { return !slices.Contains(hosts, w.Incident) })
-	lines = append(lines, serviceLines(workloads, o.At)...)
-	if running := runningText(o.Status.Workloads); running != "" && len(hosts) > 0 {
-		lines = append(lines, "In the whole cluster, "+running+".")
-	}
-	return lines
-}
-
-// serviceLines describes the first services, which are the most urgent, and counts the rest.
-func serviceLines(workloads []api.WorkloadStatus, at time.Time) (lines []string) {
-	named := min(len(workloads), maxNamed)
-	for _, w := range workloads[:named] {
-		lines = append(lines, "- "+sanitize.Line(sanitize.Text(w.Line(at), 160), 160))
-	}
-	if rest := workloads[named:]; len(rest) > 0 {
-		running := slices.DeleteFunc(slices.Clone(rest), func(w api.WorkloadStatus) bool { return w.State != api.WorkloadRunning })
-		lines = append(lines, fmt.Sprintf("- and %d more, %d of them running: see `relevo workloads`", len(rest), len(running)))
-	}
-	return lines
-}
-
-// incidentTitle returns the title of a message in which services have gone down or come back, or else "".
-func incidentTitle(s api.Status, changes []change) string {
-	for _, c := range changes {
-		// Good news must not cover an alarm.
-		if c.problems[0].Code == api.CodeWorkloadsDown && (c.state != api.AlertEnded || changes[0].state == api.AlertEnded || changes[0].problems[0].LeadsIncident()) {
-			title, _ := c.headline(s)
-			return sanitize.Text(title, 160)
-		}
-	}
-	return ""
 }

@@ -42,7 +42,7 @@ func TestIncidentIsTwoMessages(t *testing.T) {
 	s.see(30*time.Second, append(s.servicesAre(10, ""), lost)...)
 	s.see(time.Minute, append(s.servicesAre(4, advice), lost)...)
 	if len(s.sent) != 1 || s.sent[0].Severity != api.Critical || len(s.sent[0].Failovers) != 1 ||
-		!strings.HasPrefix(s.sent[0].Message, "Do: "+advice+"\n- service0: down") || !strings.Contains(s.sent[0].Message, "\n- and 6 more, 6 of them running") {
+		!strings.HasPrefix(s.sent[0].Message, "[c] 4 are down\nDo: "+advice+"\n") || !strings.Contains(s.sent[0].Message, "\nNow 6 of 10 services run.") {
 		t.Errorf("%+v", s.sent)
 	}
 	s.expect(t, "4 are down")

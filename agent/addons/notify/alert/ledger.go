@@ -106,11 +106,11 @@ func (l Ledger) record(o Observation, changes []change, failovers []api.Change, 
 		l.Open = append(l.Open, Entry{Key: c.key, Problem: p, Flapping: c.state == api.AlertFlapping, Told: o.At, Linked: linked, Sender: sender, Number: number})
 	}
 	for i, e := range l.Open {
-		if count := messages[incidentHost(e.Key)]; count > 0 {
+		if count := messages[incidentHost(e.Key)]; count > 0 && !quiet {
 			l.Open[i].Messages = count
 		}
 	}
-	n := compose(o, changes, failovers, len(l.Open))
+	n := compose(o, changes, failovers, l.Open)
 	n.Quiet = quiet
 	n.ID = fmt.Sprintf("%s-%d-%d", sender, number, o.At.Unix())
 	// A target would read of its own failure only when that is over.

@@ -12,11 +12,13 @@ import (
 )
 
 const (
-	maxText     = 3000 // bytes before the footer: ntfy and Telegram take 4096
-	maxDetailed = 4    // problems with reason and advice in the text
-	maxAlerts   = 64
-	maxEffects  = 12       // among the alerts, for each cause: those of a hundred services must leave room for the next one
-	maxJSON     = 24 << 10 // of the problems in one notification
+	seeStatus = "look at `relevo status`"
+
+	maxText    = 3000 // bytes before the footer: ntfy and Telegram take 4096
+	briefWords = 50   // Only so far does a message have reasons, and advice for further causes.
+	maxAlerts  = 64
+	maxEffects = 12       // among the alerts, for each cause: those of a hundred services must leave room for the next one
+	maxJSON    = 24 << 10 // of the problems in one notification
 )
 
 var (
@@ -49,83 +51,55 @@ func (c change) rank() int {
 	return rank
 }
 
-func (c change) remark() string {
-	switch {
-	case c.state == api.AlertFlapping:
-		return fmt.Sprintf(" (it comes and goes; the next message follows when it has been stable for %.0f minutes)", calmTime.Minutes())
-	case c.episodes > 1:
-		return fmt.Sprintf(" (stable now, after at least %d occurrences)", c.episodes)
-	}
-	return ""
-}
-
-// names reports whether the summary of c tells of other already: a lost quorum names its unreachable hosts.
-func (c change) names(other change) bool {
+// covers reports whether the summary of c tells of other already: a lost quorum names its unreachable hosts.
+func (c change) covers(other change) bool {
 	node, ofHost := strings.CutPrefix(other.key, hostPrefix)
-	return ofHost && other.state == c.state && c.problems[0].Code == api.CodeNoQuorum && c.state == api.AlertBegan && slices.Contains(hostsOf(c.problems[0]), node)
+	return c.key == other.key ||
+		ofHost && other.state == c.state && c.problems[0].Code == api.CodeNoQuorum && c.state == api.AlertBegan && slices.Contains(hostsOf(c.problems[0]), node)
 }
 
-func compose(o Observation, changes []change, failovers []api.Change, open int) api.Notification {
+func (c change) isOpen() bool { return c.state != api.AlertEnded }
+
+// compose writes a notification. Its first sentence says what is down, and its second what to do. Reasons and effects
+// are left to the status, and to the JSON.
+func compose(o Observation, changes []change, failovers []api.Change, open []Entry) api.Notification {
 	slices.SortStableFunc(changes, func(a, b change) int {
 		return cmp.Or(a.rank()-b.rank(), slices.Index(states, a.state)-slices.Index(states, b.state), cmp.Compare(a.problems[0].Severity, b.problems[0].Severity))
 	})
-	n := newNotification(o.Status, o.At, "")
-	n.Open, n.State, n.Severity = open, api.AlertFailover, api.Warning
-	title, more := "", 0
-	titleSaysDown := false
+	n := api.Notification{Open: len(open), State: api.AlertFailover, Severity: api.Warning, Problems: alertsOf(changes)}
 	if len(changes) > 0 {
-		more = len(slices.DeleteFunc(slices.Clone(changes[1:]), changes[0].names))
-		title, titleSaysDown = changes[0].headline(o.Status)
-		title = sanitize.Text(title, 160)
 		n.State, n.Severity = changes[0].state, severities[changes[0].rank()]
 	}
-	var lines []string
-	if page := o.rescuePage(); page != "" { // first, since some services cut a message short
-		lines = append(lines, "If the missing hosts cannot be brought back, "+sanitize.Line(o.Status.Rescue.Node, 64)+" can go on without them: "+page)
-	}
-	lines = append(lines, incidentLines(o, changes, failovers)...)
 	for _, c := range failovers {
-		r := reportOf(c, o.Status)
-		n.Failovers = append(n.Failovers, r)
-		lines = append(lines, failoverText(r, c, o))
-		if serves(o.Status) || len(changes) == 0 { // an outage matters more
-			title = failoverTitle(r)
-			titleSaysDown = false
-			more = len(slices.DeleteFunc(slices.Clone(changes), func(other change) bool { return other.key == hostPrefix+c.Previous })) + len(failovers) - 1
-		}
+		n.Failovers = append(n.Failovers, reportOf(c, o.Status))
 	}
-	if len(failovers) > 0 {
-		lines[len(lines)-1] += "\n" + stillDown(o.Status)
-		if n.Severity == api.Info {
-			n.Severity = api.Warning
-		}
+	n.Reminder = len(failovers) == 0 && !slices.ContainsFunc(changes, func(c change) bool { return !c.repeats })
+	d := newDraft(o.Status, folded(changes), n.Failovers)
+	switch {
+	case n.Reminder:
+		d.title = "Still: " + d.title
+	case len(failovers) > 0 && n.Severity == api.Info:
+		n.Severity = api.Warning
 	}
-	if n.Severity == api.Warning && titleSaysDown { // the outage itself may be too young to be among the changes
+	if n.Severity == api.Warning && d.saysDown { // the outage itself may be too young to be among the changes
 		n.Severity = api.Critical
 	}
-	if incident := incidentTitle(o.Status, changes); incident != "" {
-		title, more = incident, 0
-	}
-	if n.Reminder = len(failovers) == 0 && !slices.ContainsFunc(changes, func(c change) bool { return !c.repeats }); n.Reminder {
-		title = "Still: " + title
-	}
-	if n.Title += title; more > 0 {
-		n.Title += fmt.Sprintf(" (and %d more)", more)
-	}
+	return withText(n, o, d.title, d.lines(o, open))
+}
 
-	size := 0
+func alertsOf(changes []change) []api.Alert {
+	alerts, size := []api.Alert{}, 0
 	for _, c := range changes {
 		for _, p := range c.problems[:min(len(c.problems), maxEffects+1)] {
 			p = clean(p)
 			encoded, _ := sanitize.JSON(p) // strings always encode
 			size += len(encoded)
-			if size <= maxJSON && len(n.Problems) < maxAlerts {
-				n.Problems = append(n.Problems, api.Alert{State: c.state, Cause: c.key, Problem: p})
+			if size <= maxJSON && len(alerts) < maxAlerts {
+				alerts = append(alerts, api.Alert{State: c.state, Cause: c.key, Problem: p})
 			}
 		}
 	}
-	n.Message = body(append(lines, causeLines(folded(changes), o.Status, maxText-len(strings.Join(lines, "\n")))...), o.Status, o.At)
-	return n
+	return alerts
 }
 
 // folded keeps only the first of a change that many services have.
@@ -146,73 +120,121 @@ func folded(changes []change) (out []change) {
 	return out
 }
 
-// causeLines describes the changes. Reasons, advice and effects get only the room that the causes leave, so that no
-// later message ends a problem which the owner has never read of.
-func causeLines(changes []change, s api.Status, room int) (lines []string) {
-	for _, c := range changes {
-		line := cmp.Or(prefixes[c.state], "Problem: ") + c.summary(s) + c.remark()
-		if len(c.likewise) > 0 {
-			line += "; similarly " + api.SomeOf(c.likewise)
+// draft divides the news between the title and the lines below it.
+type draft struct {
+	title      string
+	saysDown   bool    // the title calls Kubernetes down
+	isGoodNews bool    // the title begins with an end, or with a failover alone
+	lead       *change // the open cause that the title tells of; nil = there is none
+	rest       []change
+	failovers  []api.FailoverReport
+	titled     int // how many of the newest failovers the title tells of
+}
+
+// newDraft chooses the title. Services matter more than a failover, and so does an outage.
+func newDraft(s api.Status, changes []change, failovers []api.FailoverReport) draft {
+	d := draft{rest: changes, failovers: failovers}
+	take := func(c change) {
+		d.rest = slices.DeleteFunc(slices.Clone(d.rest), c.covers)
+		if c.isOpen() {
+			d.lead = &c
 		}
-		lines = append(lines, line)
-		room -= len(line) + 1
 	}
-	add := func(i int, text string) bool {
-		fits := len(text) < room
-		if fits {
-			lines[i] += text
-			room -= len(text)
+	services := slices.IndexFunc(changes, func(c change) bool { // Good news must not cover an alarm.
+		return c.problems[0].Code == api.CodeWorkloadsDown && (c.isOpen() || !changes[0].isOpen() || changes[0].problems[0].LeadsIncident())
+	})
+	if services < 0 && len(failovers) > 0 && (serves(s) || len(changes) == 0) {
+		last := failovers[len(failovers)-1]
+		d.title, d.titled = failoverTitle(last), 1
+		if i := slices.IndexFunc(changes, func(c change) bool { return c.key == hostPrefix+last.Failed && c.state == api.AlertBegan }); i >= 0 {
+			take(changes[i])
 		}
-		return fits
+	} else {
+		c := changes[max(0, services)]
+		d.title, d.saysDown = c.headline(s)
+		take(c)
 	}
-	detailed := 0
-	ofServices := slices.ContainsFunc(changes, func(c change) bool { return c.state != api.AlertEnded && c.problems[0].LeadsIncident() })
-	for i, c := range changes {
-		if c.problems[0].LeadsIncident() { // the lines of its services tell the rest
-			continue
+	d.isGoodNews = d.lead == nil
+	if i := slices.IndexFunc(d.rest, change.isOpen); d.isGoodNews && i >= 0 {
+		d.title += "; " + d.rest[i].summary(s)
+		take(d.rest[i])
+	}
+	if services < 0 {
+		d.title += andMore(len(d.rest))
+	}
+	return d
+}
+
+func andMore(count int) string {
+	if count == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" (and %d more)", count)
+}
+
+func (d draft) mentions(e Entry) bool {
+	return d.lead != nil && d.lead.key == e.Key || slices.ContainsFunc(d.rest, func(c change) bool { return c.key == e.Key })
+}
+
+// lines returns what follows the title. Each cause is named, so that no later message ends a problem which the owner has
+// never read of.
+func (d draft) lines(o Observation, open []Entry) (lines []string) {
+	s := o.Status
+	addIfBrief := func(label, text string) {
+		if line := label + text; text != "" && !slices.Contains(lines, line) && len(strings.Fields(strings.Join(append(lines, line), " "))) <= briefWords {
+			lines = append(lines, line)
 		}
-		for j, p := range api.FoldApps(c.problems) {
-			told := clean(forOwner(clean(p), s))
-			brief := ofServices && strings.HasPrefix(c.key, hostPrefix) // The services matter more than their host.
-			if brief {
-				told.Why = ""
-			}
-			if (j == 0 || (add(i, "\nAlso: "+told.What) && !brief)) && detailed < maxDetailed {
-				add(i, details(told))
-			}
-			detailed++
+	}
+	if d.lead != nil {
+		lines = append(lines, "Do: "+cmp.Or(d.lead.worded(s).Do, seeStatus))
+	}
+	if page := o.rescuePage(); page != "" { // early, since some services cut a message short
+		lines = append(lines, "If the missing hosts cannot be brought back, "+sanitize.Line(s.Rescue.Node, 64)+" can go on without them: "+page)
+	}
+	if d.lead != nil {
+		addIfBrief("Why: ", d.lead.worded(s).Why)
+		if p := clean(d.lead.problems[0]); p.Code == api.CodeWorkloadsDown && !strings.Contains(p.What, p.Values.Name) {
+			lines = append(lines, "Services: "+p.Values.Name)
 		}
+	}
+	for _, r := range d.failovers {
+		lines = append(lines, failoverAdvice(r, o.Members)...)
+	}
+	if len(lines) == 0 && len(open) == 0 && !isDown(s) {
+		lines = append(lines, "There is nothing to do.")
+	} else if len(lines) == 0 {
+		lines = append(lines, "Do: "+seeStatus)
+	}
+	for i, c := range d.rest {
+		lines = append(lines, cmp.Or(prefixes[c.state], "Also: ")+c.summary(s))
+		if i < maxNamed && c.isOpen() && !strings.HasPrefix(c.key, hostPrefix) {
+			addIfBrief("Do: ", c.worded(s).Do)
+		}
+	}
+	lines = append(lines, failoverFacts(d.failovers, d.titled, s)...)
+	if still := slices.DeleteFunc(slices.Clone(open), d.mentions); d.isGoodNews && len(still) > 0 {
+		c := change{key: still[0].Key, state: api.AlertBegan, problems: []api.Problem{still[0].Problem}, members: o.Members}
+		lines = append(lines, "Still: "+c.summary(s)+andMore(len(still)-1))
+	}
+	if d.lead != nil && (incidentHost(d.lead.key) != "" || len(d.failovers) > 0) && o.knowsWorkloads() && s.Workloads.Total > 0 {
+		lines = append(lines, "Now "+runningText(s.Workloads)+".")
+	}
+	if d.lead != nil && d.lead.state == api.AlertFlapping {
+		lines = append(lines, fmt.Sprintf("It comes and goes: the next message follows after %.0f stable minutes.", calmTime.Minutes()))
 	}
 	return lines
 }
 
-func details(p api.Problem) string {
-	text := ""
-	if p.Why != "" {
-		text += "\n  Why: " + p.Why
-	}
-	if p.Do != "" {
-		text += "\n  Do: " + p.Do
-	}
-	return text
-}
-
 // Test returns a test message. It lists the present problems, since a new target has missed their beginning.
 func Test(o Observation, l Ledger) api.Notification {
-	s, at := o.Status, o.At
-	n := newNotification(s, at, "test message")
-	n.ID = fmt.Sprintf("%s-test-%d", s.Node, at.UnixNano())
-	n.State = api.AlertTest
-	n.Severity = api.Info
-	n.Open = len(l.Open)
 	lines := []string{"relevo reports here each failover, and when a problem begins and ends."}
-	for _, p := range leadingProblems(s) {
+	for _, p := range leadingProblems(o.Status) {
 		if !o.Job || !isHalfDone(p) {
-			lines = append(lines, "At present: "+clean(forOwner(p, s)).What)
+			lines = append(lines, "At present: "+forOwner(p, o.Status).What)
 		}
 	}
-	n.Message = body(lines, s, at)
-	return n
+	n := api.Notification{ID: fmt.Sprintf("%s-test-%d", o.Status.Node, o.At.UnixNano()), State: api.AlertTest, Severity: api.Info, Open: len(l.Open), Problems: []api.Alert{}}
+	return withText(n, o, "test message", lines)
 }
 
 // leadingProblems returns one problem for each incident, and one for all services that have the same.
@@ -223,19 +245,21 @@ func leadingProblems(s api.Status) (leads []api.Problem) {
 	return api.FoldApps(leads)
 }
 
-func newNotification(s api.Status, at time.Time, title string) api.Notification {
-	return api.Notification{At: sanitize.Time(at).Truncate(time.Second), Cluster: s.Cluster, Sender: s.Node, Title: "[" + s.Cluster + "] " + title, Problems: []api.Alert{}}
-}
-
-func body(lines []string, s api.Status, at time.Time) string {
-	var b strings.Builder
+// withText begins the message with its title, since a script may pass on nothing else.
+func withText(n api.Notification, o Observation, title string, lines []string) api.Notification {
+	n.At, n.Cluster, n.Sender = sanitize.Time(o.At).Truncate(time.Second), o.Status.Cluster, o.Status.Node
+	n.Title = "[" + n.Cluster + "] " + sanitize.Text(title, 160)
+	n.Message = "[" + n.Cluster + "] " + title + "\n"
 	for i, line := range lines {
-		if b.Len()+len(line) > maxText {
-			fmt.Fprintf(&b, "And %d more: see `relevo status`.\n", len(lines)-i)
+		if len(n.Message)+len(line) > maxText {
+			n.Message += fmt.Sprintf("And %d more.\n", len(lines)-i)
 			break
 		}
-		b.WriteString(line + "\n")
+		n.Message += line + "\n"
 	}
-	fmt.Fprintf(&b, "\nNow: %s. Problems: %d.\nSeen from %s, %s.", sanitize.Line(s.Headline(), 300), len(leadingProblems(s)), s.Node, at.Format("2006-01-02 15:04 MST"))
-	return b.String()
+	n.Message += "\nSeen from " + n.Sender + ", " + o.At.Format("2006-01-02 15:04 MST") + "."
+	if n.Open > 0 {
+		n.Message += " Details: `relevo status`"
+	}
+	return n
 }

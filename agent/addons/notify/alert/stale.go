@@ -50,7 +50,7 @@ func (w *Watcher) withdrawStale(a analysis, l Ledger) Ledger {
 			if len(changes)+len(q.Changes) == 0 {
 				continue
 			}
-			n := compose(a.Observation, changes, q.Changes, len(l.Open))
+			n := compose(a.Observation, changes, q.Changes, l.Open)
 			n.ID, n.Quiet = q.ID, q.Quiet
 			q.Notification = n
 		}

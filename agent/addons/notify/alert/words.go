@@ -17,6 +17,8 @@ func serves(s api.Status) bool {
 
 func isDown(s api.Status) bool { return !serves(s) && slices.ContainsFunc(s.Problems, isOutage) }
 
+func cannotFailOver(s api.Status) bool { return !s.Failover.Possible && !s.Failover.Manual }
+
 // effect tells what the owner has of Kubernetes; "" = the cluster has none. It claims no more than the sender can know.
 // down means that the text calls Kubernetes down.
 func effect(s api.Status, members []Member) (text string, down bool) {
@@ -27,14 +29,14 @@ func effect(s api.Status, members []Member) (text string, down bool) {
 	case s.VIP != nil && s.VIP.Outside != "":
 		return "Kubernetes is unreachable", false
 	case !serves(s) && slices.ContainsFunc(s.Problems, isIsolation): // the other side may have a master
-		return "Kubernetes is down, unless only " + s.Node + " is cut off", true
+		return "Kubernetes seems to be down", true
 	case m != nil && m.State == api.MasterServes && (m.API == "" || m.APIFault.Code == api.APIUnchecked):
 		return "Kubernetes may be down", false
 	case !serves(s):
 		return "Kubernetes is down", true
 	case !s.Quorum.HaveQuorum && s.Pause == nil:
 		return "Kubernetes is about to stop", false
-	case !s.Failover.Possible && !s.Failover.Manual:
+	case cannotFailOver(s):
 		return "Kubernetes runs, but cannot fail over", false
 	}
 	return "Kubernetes runs", false
@@ -49,32 +51,75 @@ func subject(p api.Problem, sender string) string {
 	return cmp.Or(p.Host, sender)
 }
 
-// forOwner rewords a problem for a reader who is at no host.
+// indexOfJargon finds the first word that belongs to `explain`, `history` and the details; -1 = there is none.
+func indexOfJargon(text string) (at int) {
+	for word := range strings.SplitSeq(text, " ") {
+		switch strings.TrimRight(word, "s,.:;") {
+		case "term", "arbiter", "revision", "lease", "fence", "fenced", "fencing":
+			return at
+		}
+		at += len(word) + 1
+	}
+	return -1
+}
+
+// beforeJargon ends a text before the first clause with jargon, which is mostly a quoted error. It spares the beginning,
+// where such a word is the name of a host or a service.
+func beforeJargon(text string) string {
+	before := text[:max(0, indexOfJargon(text))]
+	if end := max(strings.LastIndex(before, ": "), strings.LastIndex(before, "; ")); end > 0 {
+		return text[:end]
+	}
+	return text
+}
+
+// forOwner rewords a problem for a reader who is at no host. Last resorts are left to the status.
 func forOwner(p api.Problem, s api.Status) api.Problem {
+	p = clean(p)
 	name := subject(p, s.Node)
 	byName := strings.NewReplacer("this host", name, "This host", name, "nobody here knows", name+" cannot tell", "` here", "` on "+name, "then here:", "then on "+name+":")
-	for _, text := range []*string{&p.What, &p.Why, &p.Do} {
-		*text = byName.Replace(*text)
-	}
+	p.What, p.Why, p.Do = byName.Replace(p.What), byName.Replace(p.Why), byName.Replace(p.Do)
 	switch hosts := hostsOf(p); {
 	case p.Code == api.CodeNoQuorum && len(hosts) > 0:
-		p.What = unreachable(hosts) + ", and too few voters are left"
+		p.What = s.Node + " cannot reach " + joinHosts(hosts)
+	case p.Code == api.CodeNoQuorumWait:
+		p.What = "the hosts have not come to an agreement"
+	case isOneOf(p, api.CodeNoQuorum):
+		_, cause, _ := strings.Cut(p.What, ": ")
+		p.What = cmp.Or(cause, p.What)
 	case p.Code == api.CodeBoardLost:
-		p.What = unreachable(hosts)
+		p.What = p.Values.Node + " is unreachable"
+		p.Do = strings.Replace(p.Do, "its power and its network", "the power and the network of "+p.Values.Node, 1)
+	case p.Code == api.CodeHostFenced:
+		p.What = p.Values.Node + " has silenced its services"
+	case p.Code == api.CodeFenceLifted:
+		p.What = "the services of " + p.Values.Node + " would not move if it failed"
 	case isOneOf(p, api.CodeNoFailover) && p.Code != api.CodeNoFailoverWait && serves(s):
 		p.What = "if " + s.Master.Node + " fails, Kubernetes stays down"
 	}
+	if isOneOf(p, api.CodeNoQuorum, api.CodeDiskFailed) && p.Case != api.CaseFirewall {
+		p.Do, _, _ = strings.Cut(p.Do, ". ")
+	}
+	if isIsolation(p) || p.Code == api.CodeBoardLost || indexOfJargon(p.Why) >= 0 {
+		p.Why = ""
+	}
+	p.What, p.Do = beforeJargon(p.What), beforeJargon(p.Do)
 	return p
 }
 
-func unreachable(hosts []string) string {
-	switch last := len(hosts) - 1; {
-	case last == 0:
-		return hosts[0] + " is unreachable"
-	case last > 0 && last < 4:
-		return strings.Join(hosts[:last], ", ") + " and " + hosts[last] + " are unreachable"
+func joinHosts(hosts []string) string {
+	if last := len(hosts) - 1; last > 0 && last < 4 {
+		return strings.Join(hosts[:last], ", ") + " and " + hosts[last]
 	}
-	return api.SomeOf(hosts) + " are unreachable"
+	return api.SomeOf(hosts)
+}
+
+// worded returns the problem that tells the owner most about a cause. That there is no master tells less than why.
+func (c change) worded(s api.Status) api.Problem {
+	if i := slices.IndexFunc(c.problems, func(p api.Problem) bool { return isOneOf(p, api.CodeDataOutdated) }); i > 0 && c.problems[0].Code == api.CodeNoMaster {
+		return forOwner(c.problems[i], s)
+	}
+	return forOwner(c.problems[0], s)
 }
 
 // summary is the first line about a cause.
@@ -100,15 +145,20 @@ func (c change) summary(s api.Status) string {
 	case c.key == outageKey && serves(s):
 		return "Kubernetes runs again, on " + s.Master.Node
 	}
-	return clean(forOwner(p, s)).What
+	if len(c.likewise) > 0 {
+		return c.worded(s).What + "; similarly " + api.SomeOf(c.likewise)
+	}
+	return c.worded(s).What
 }
 
-// headline puts the effect before a cause that concerns the whole cluster. down means that it calls Kubernetes down.
+// headline adds the effect to a cause that concerns the whole cluster. down means that it calls Kubernetes down.
 func (c change) headline(s api.Status) (title string, down bool) {
 	ofCluster := c.key == outageKey || strings.HasPrefix(c.key, hostPrefix) || strings.HasPrefix(c.key, standbyPrefix) || strings.HasPrefix(c.key, diskPrefix)
 	e, down := effect(s, c.members)
 	switch {
 	case e == "" || !ofCluster:
+	case c.state == api.AlertBegan && c.problems[0].Severity != api.Info && strings.HasPrefix(e, "Kubernetes runs"):
+		return c.summary(s) + "; " + e, false
 	case c.state == api.AlertBegan && c.problems[0].Severity != api.Info:
 		return e + ": " + c.summary(s), down
 	case c.state != api.AlertBegan && isDown(s): // the title alone must not sound harmless

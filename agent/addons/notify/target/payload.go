@@ -27,13 +27,15 @@ func (t Target) priorityOf(n api.Notification, levels ...string) json.Number {
 	return json.Number(cmp.Or(t.priority, levels[urgency(n)]))
 }
 
+func belowTitle(n api.Notification) string { return strings.TrimPrefix(n.Message, n.Title+"\n") }
+
 // chatText keeps foreign text from mentioning people, hiding a link or changing the type: chat services always read
 // markup, and have no escape in common. So look-alikes stand in for its signs. Commands stay as they are, for copying.
 func chatText(n api.Notification, maxBytes int) string {
 	anywhere := strings.NewReplacer("@", "@\u200b", "<", "‹", "](", "] (", "**", "∗∗", "__", "＿＿", "~~", "∼∼", "||", "∣∣", "``", "''")
 	inProse := strings.NewReplacer("*", "∗", "~", "∼")
 	opensEmphasis := regexp.MustCompile(`\b_`) // Inside a word, as in lease_ttl, it has no effect.
-	lines := strings.Split(anywhere.Replace(n.Title+"\n\n"+n.Message), "\n")
+	lines := strings.Split(anywhere.Replace(n.Title+"\n\n"+belowTitle(n)), "\n")
 	for i, line := range lines {
 		if strings.Count(line, "`")%2 == 1 {
 			line = strings.ReplaceAll(line, "`", "'")
@@ -56,9 +58,9 @@ func (t Target) payload(n api.Notification) any {
 		if urgency(n) == 1 && n.Severity == api.Info {
 			tag = "white_check_mark"
 		}
-		body = map[string]any{"topic": t.to, "title": n.Title, "message": n.Message, "priority": t.priorityOf(n, "2", "3", "4"), "tags": []string{tag}}
+		body = map[string]any{"topic": t.to, "title": n.Title, "message": belowTitle(n), "priority": t.priorityOf(n, "2", "3", "4"), "tags": []string{tag}}
 	case Telegram:
-		body = map[string]any{"chat_id": t.to, "text": n.Title + "\n\n" + n.Message, "link_preview_options": map[string]any{"is_disabled": true},
+		body = map[string]any{"chat_id": t.to, "text": n.Title + "\n\n" + belowTitle(n), "link_preview_options": map[string]any{"is_disabled": true},
 			"disable_notification": urgency(n) == 0}
 		if t.thread != 0 {
 			body["message_thread_id"] = t.thread
@@ -68,9 +70,9 @@ func (t Target) payload(n api.Notification) any {
 	case Slack, Chat:
 		body = map[string]any{"text": chatText(n, 4000)}
 	case Gotify:
-		body = map[string]any{"title": n.Title, "message": n.Message, "priority": t.priorityOf(n, "2", "5", "8")}
+		body = map[string]any{"title": n.Title, "message": belowTitle(n), "priority": t.priorityOf(n, "2", "5", "8")}
 	case Pushover:
-		body = map[string]any{"token": t.token, "user": t.to, "title": sanitize.Text(n.Title, 250), "message": sanitize.Text(n.Message, 1024),
+		body = map[string]any{"token": t.token, "user": t.to, "title": sanitize.Text(n.Title, 250), "message": sanitize.Text(belowTitle(n), 1024),
 			"priority": t.priorityOf(n, "-1", "0", "1")}
 	default:
 		return n

@@ -1,6 +1,7 @@
 package target
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -23,5 +24,14 @@ func TestGotify3GetsAPriority(t *testing.T) {
 	target, err := Parse("https://push.example.org/message?token=gtfya.example", false)
 	if body, _ := target.payload(api.Notification{}).(map[string]any); err != nil || body["priority"] == nil {
 		t.Errorf("%v, %v", target, err)
+	}
+}
+
+func TestTitleIsShownOnce(t *testing.T) {
+	n := api.Notification{Title: "[c] b is down", Message: "[c] b is down\nDo: wait"}
+	for _, kind := range []Kind{Ntfy, Telegram, Discord, Slack, Gotify, Pushover} {
+		if text := fmt.Sprint(Target{Kind: kind}.payload(n)); strings.Count(text, n.Title) != 1 || !strings.Contains(text, "Do: wait") {
+			t.Errorf("%s gets %s", kind, text)
+		}
 	}
 }
