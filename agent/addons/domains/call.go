@@ -32,24 +32,24 @@ func (e *Manager) callDomains(ctx context.Context) {
 		for _, r := range e.book().Active() {
 			if !started[r.ID] && e.cluster.Identity.Rank() == peer.Server {
 				started[r.ID] = true
-				wg.Go(func() { e.keepInTouch(ctx, r.ID) })
+				wg.Go(func() { e.stayConnected(ctx, r.ID) })
 			}
 		}
-		wait.On(ctx, e.toCall)
+		wait.On(ctx, e.wakeCaller)
 	}
 }
 
-// keepInTouch calls a domain whenever nobody has heard of it for a while, until the peering or ctx ends. The
+// stayConnected calls a domain whenever nobody has heard of it for a while, until the peering or ctx ends. The
 // members wait for different times, so that one connection is the rule.
-func (e *Manager) keepInTouch(ctx context.Context, id string) {
-	for next := e.delay(); wait.For(ctx, next); {
+func (e *Manager) stayConnected(ctx context.Context, id string) {
+	for next := e.callDelay(); wait.For(ctx, next); {
 		r, known := e.book().Find(id)
 		if !known || r.Ended != "" {
-			e.heard.forget(id)
+			e.peers.forget(id)
 			return
 		}
-		age := e.cluster.Clock() - (e.heard.of(id).end - peering.Life)
-		if next = patience + min(e.delay(), 5*time.Second) - age; next > 0 {
+		age := e.cluster.Clock() - (e.peers.get(id).end - peering.Life)
+		if next = patience + min(e.callDelay(), 5*time.Second) - age; next > 0 {
 			continue
 		}
 		x, err := e.connect(ctx, r, nil)
@@ -58,14 +58,14 @@ func (e *Manager) keepInTouch(ctx context.Context, id string) {
 			x.close()
 		}
 		if err != nil && ctx.Err() == nil {
-			e.heard.change(id, func(l *link) { l.failure = err.Error() })
+			e.peers.update(id, func(l *peerState) { l.failure = err.Error() })
 		}
-		next = callAgain + 2*e.delay()
+		next = callAgain + 2*e.callDelay()
 	}
 }
 
-// delay returns a second for each member that comes before this one and could call.
-func (e *Manager) delay() (d time.Duration) {
+// callDelay returns a second for each member that comes before this one and could call.
+func (e *Manager) callDelay() (d time.Duration) {
 	for _, m := range e.otherServers() {
 		if m.Node < e.node && m.Tags[cluster.TagDomains] != "" {
 			d += time.Second
@@ -93,7 +93,7 @@ func (e *Manager) connect(ctx context.Context, r peering.Record, accept *peering
 		if err == nil {
 			return x, nil
 		}
-		if i == 0 || errors.As(err, new(hungUp)) { // a reason says more than silence
+		if i == 0 || errors.As(err, new(hangUpError)) { // a reason says more than silence
 			failure = fmt.Errorf("call %s: %w", addr, err)
 		}
 	}
@@ -108,8 +108,8 @@ func (e *Manager) call(ctx context.Context, addr string, r peering.Record, own c
 		return nil, err
 	}
 	x := e.newExchange(ctx, tls.Client(plain, tlsConfig(r, own)))
-	x.calling, x.ownCA = true, own.ca
-	if err = x.begin(r); err == nil {
+	x.isCaller, x.ownCA = true, own.ca
+	if err = x.verifyPeer(r); err == nil {
 		err = x.write(peering.Message{Accept: accept})
 	}
 	if err == nil {

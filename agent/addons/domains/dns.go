@@ -39,40 +39,40 @@ func (e *Manager) listenDNS(ctx context.Context, at string) error {
 	}
 	defer tcp.Close()
 	e.noteProblem("dns", nil, "")
-	clients := &clients{more: e.cluster.Config.DNS.Allow}
-	return dns.Server{Zone: func() *dns.Zone { return e.view.Load().zone() }, Left: e.left, Allowed: clients.allowed, Count: func(result string) {
+	clients := &dnsClients{extraNetworks: e.cluster.Config.DNS.Allow}
+	return dns.Server{Zone: func() *dns.Zone { return e.view.Load().zone() }, Left: e.listTimeLeft, Allowed: clients.mayAsk, Count: func(result string) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		e.questions[result]++
 	}}.Serve(ctx, udp, tcp)
 }
 
-// left implements [names.Left].
-func (e *Manager) left(domain string) time.Duration {
+// listTimeLeft implements [names.Left].
+func (e *Manager) listTimeLeft(domain string) time.Duration {
 	for _, r := range e.book().Active() {
 		if r.Name == domain {
-			return e.heard.of(r.ID).end - e.cluster.Clock()
+			return e.peers.get(r.ID).end - e.cluster.Clock()
 		}
 	}
 	return 0
 }
 
-// clients knows who may ask: the networks of this host, and those of dns.allow. DNS has all services, so another
+// dnsClients knows who may ask: the networks of this host, and those of dns.allow. DNS has all services, so another
 // domain must not get it.
-type clients struct {
-	more []string
+type dnsClients struct {
+	extraNetworks []string
 
 	mu       sync.Mutex
 	networks []netip.Prefix
-	read     time.Time
+	readAt   time.Time
 }
 
-func (c *clients) allowed(addr netip.Addr) bool {
+func (c *dnsClients) mayAsk(addr netip.Addr) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(c.read) > 10*time.Second {
-		c.networks, c.read = nil, time.Now()
-		for _, text := range append(localNetworks(), c.more...) {
+	if time.Since(c.readAt) > 10*time.Second {
+		c.networks, c.readAt = nil, time.Now()
+		for _, text := range append(localNetworks(), c.extraNetworks...) {
 			if p, err := netip.ParsePrefix(text); err == nil {
 				c.networks = append(c.networks, p)
 			}

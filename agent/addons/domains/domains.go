@@ -56,13 +56,13 @@ type Manager struct {
 	domain   string // the name of this one
 	log      *slog.Logger
 
-	store   store
-	heard   heard
-	signer  signer
-	view    atomic.Pointer[view]
-	changed chan struct{} // the view is out of date; holds one wake-up
-	unsaved chan struct{} // the same for the book's file
-	toCall  chan struct{} // the same for the peerings that callDomains looks after
+	store      store
+	peers      peerStates
+	signer     signerCache
+	view       atomic.Pointer[view]
+	changed    chan struct{} // the view is out of date; holds one wake-up
+	unsaved    chan struct{} // the same for the book's file
+	wakeCaller chan struct{} // the same for the peerings that callDomains looks after
 
 	admitting sync.Mutex // held from the look at an invitation until its use is noted
 
@@ -74,20 +74,20 @@ type Manager struct {
 // New makes a Manager with the book that this host has stored.
 func New(c *cluster.Directory, a *audit.Auditor, h *hooks.Runner, s *services.Announcer) *Manager {
 	e := &Manager{audit: a, hooks: h, services: s, cluster: c, node: c.Config.Node, domain: c.Identity.Cluster(), log: c.Log,
-		changed: make(chan struct{}, 1), unsaved: make(chan struct{}, 1), toCall: make(chan struct{}, 1),
+		changed: make(chan struct{}, 1), unsaved: make(chan struct{}, 1), wakeCaller: make(chan struct{}, 1),
 		problems: map[string]api.Problem{}, questions: map[string]int{}}
 	e.view.Store(newView(dns.Domain{Name: e.domain}, nil, nil))
 	e.noteProblem("book", e.store.open(c.Config.DataDir, c.Identity.ClusterID()),
 		"another member brings them back; if there is none, begin again with `sudo relevo domain invite`")
 	s.Watch(e.changed)
-	c.SetTag(cluster.TagDomains, e.tag())
+	c.SetTag(cluster.TagDomains, e.gossipTag())
 	return e
 }
 
 // Orders lists what people may order about other domains.
 func (e *Manager) Orders() []api.Action {
-	return []api.Action{{Verb: api.VerbDomainInvite, On: api.OnThisHost, Do: e.order}, {Verb: api.VerbDomainAccept, On: api.OnThisHost, Do: e.order},
-		{Verb: api.VerbDomainRevoke, On: api.OnThisHost, Do: e.order}}
+	return []api.Action{{Verb: api.VerbDomainInvite, On: api.OnThisHost, Do: e.handleOrder}, {Verb: api.VerbDomainAccept, On: api.OnThisHost, Do: e.handleOrder},
+		{Verb: api.VerbDomainRevoke, On: api.OnThisHost, Do: e.handleOrder}}
 }
 
 // Register mounts the calls of other domains, of people and of members. Only servers change or serve a peering.
@@ -103,7 +103,7 @@ func (e *Manager) Register(mux *rpc.Mux) {
 // Run runs all parts until ctx ends.
 func (e *Manager) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	for _, part := range []func(context.Context){e.keepBook, e.followMembers, e.callDomains, e.keepView, e.serveDNS, e.keepImports} {
+	for _, part := range []func(context.Context){e.saveBookOnChange, e.followMembers, e.callDomains, e.refreshViewOnChange, e.serveDNS, e.syncImports} {
 		wg.Go(func() { part(ctx) })
 	}
 	wg.Wait()
@@ -127,8 +127,8 @@ func (e *Manager) noteProblem(part string, err error, advice string) {
 // Problems returns what a person has to mend on this host, and the domains that are silent.
 func (e *Manager) Problems() (out []api.Problem) {
 	for _, r := range e.book().Active() {
-		if _, up := e.living(r.ID); !up && time.Since(e.cluster.Started) > peering.Life { // else its first list may be on the way
-			l := e.heard.of(r.ID)
+		if _, up := e.liveServices(r.ID); !up && time.Since(e.cluster.Started) > peering.Life { // else its first list may be on the way
+			l := e.peers.get(r.ID)
 			out = append(out, api.Problem{Severity: api.Warning, Code: api.CodeDomainSilent, Values: api.Values{Name: r.Name}, What: "the domain " + r.Name + " is silent, so its services are not shown", Why: cmp.Or(l.refusal, l.failure, "no list has come"),
 				Do: "ask its people whether it runs, and whether port " + strconv.Itoa(e.cluster.Config.Peer.Port) + " is open between you; `sudo relevo domain revoke " + r.Name + "` ends the peering"})
 		}

@@ -31,10 +31,10 @@ var (
 	errCAChanged = errors.New("a CA was changed, so the connection begins anew")
 )
 
-// hungUp is the reason that the other domain gave.
-type hungUp string
+// hangUpError is the reason that the other domain gave.
+type hangUpError string
 
-func (h hungUp) Error() string { return "the other domain says: " + string(h) }
+func (h hangUpError) Error() string { return "the other domain says: " + string(h) }
 
 // tlsConfig returns the configuration for the connections of a peering.
 func tlsConfig(r peering.Record, own credential) *tls.Config {
@@ -51,29 +51,29 @@ func tlsConfig(r peering.Record, own credential) *tls.Config {
 
 // exchange is this agent's side of a connection with another domain. One goroutine uses it.
 type exchange struct {
-	e       *Manager
-	conn    *tls.Conn
-	close   func()
-	calling bool              // this side has called
-	began   time.Duration     // on this host's clock
-	ownCA   ed25519.PublicKey // that issued this side's certificate
-	name    string            // of the other domain
+	manager  *Manager
+	conn     *tls.Conn
+	close    func()
+	isCaller bool              // this side has called
+	began    time.Duration     // on this host's clock
+	ownCA    ed25519.PublicKey // that issued this side's certificate
+	name     string            // of the other domain
 
-	in     peering.Receiver
-	last   peering.Message // from the other side
-	theirs content         // as they last came on this connection
-	sent   uint64
+	receiver peering.Receiver
+	last     peering.Message // from the other side
+	theirs   serviceList     // as they last came on this connection
+	sent     uint64
 }
 
 // newExchange takes over a connection, which also closes when ctx ends.
 func (e *Manager) newExchange(ctx context.Context, c *tls.Conn) *exchange {
 	c.SetDeadline(time.Now().Add(handshakeTimeout))
 	stop := context.AfterFunc(ctx, func() { c.NetConn().Close() })
-	return &exchange{e: e, conn: c, began: e.cluster.Clock(), close: func() { stop(); c.NetConn().Close() }}
+	return &exchange{manager: e, conn: c, began: e.cluster.Clock(), close: func() { stop(); c.NetConn().Close() }}
 }
 
-// begin checks the other side's certificate. If that is by a newer CA, the former one counts no more.
-func (x *exchange) begin(r peering.Record) error {
+// verifyPeer checks the other side's certificate. If that is by a newer CA, the former one counts no more.
+func (x *exchange) verifyPeer(r peering.Record) error {
 	if err := x.conn.Handshake(); err != nil {
 		return err
 	}
@@ -82,36 +82,36 @@ func (x *exchange) begin(r peering.Record) error {
 	if err != nil {
 		return err
 	}
-	if _, known := x.e.book().Find(r.ID); known && changes > 0 && r.Ended == "" {
+	if _, known := x.manager.book().Find(r.ID); known && changes > 0 && r.Ended == "" {
 		r.CA, r.CAChanges = ca, r.CAChanges+changes
-		x.e.note(r)
+		x.manager.mergeRecords(r)
 	}
-	x.name, x.in = r.Name, peering.Receiver{Peering: r.ID, CA: ca}
-	x.in.Connection, err = s.ExportKeyingMaterial("EXPORTER-relevo-domain", nil, 32)
+	x.name, x.receiver = r.Name, peering.Receiver{Peering: r.ID, CA: ca}
+	x.receiver.Connection, err = s.ExportKeyingMaterial("EXPORTER-relevo-domain", nil, 32)
 	return err
 }
 
 // run takes turns until that fails, or until a member that comes before this one calls the same domain.
 func (x *exchange) run(ctx context.Context) error {
 	for {
-		if err := x.turn(ctx); err != nil {
+		if err := x.swapLists(ctx); err != nil {
 			return err
 		}
-		if x.calling && x.e.heard.of(x.in.Peering).yieldUntil > x.e.cluster.Clock() || !wait.For(ctx, turnPause) {
+		if x.isCaller && x.manager.peers.get(x.receiver.Peering).yieldUntil > x.manager.cluster.Clock() || !wait.For(ctx, turnPause) {
 			return nil
 		}
 	}
 }
 
-// turn sends this domain's list, and waits for that of the other.
-func (x *exchange) turn(ctx context.Context) error {
-	r, _ := x.e.book().Find(x.in.Peering)
-	if r.Ended == "" && !r.CA.Equal(x.in.CA) {
+// swapLists sends this domain's list, and waits for that of the other.
+func (x *exchange) swapLists(ctx context.Context) error {
+	r, _ := x.manager.book().Find(x.receiver.Peering)
+	if r.Ended == "" && !r.CA.Equal(x.receiver.CA) {
 		return x.hangUp(errCAChanged)
 	}
 	x.sent++
-	req := signRequest{r.ID, x.in.Connection, x.sent, x.last.Clock, avahi.Printable(x.last.Have, maxReason), x.in.Sequence > 0 && r.Ended == ""}
-	reply, err := askSigner(ctx, x.e, PathSign, req, x.e.handleSign)
+	req := signRequest{r.ID, x.receiver.Connection, x.sent, x.last.Clock, avahi.Printable(x.last.Have, maxReason), x.receiver.Sequence > 0 && r.Ended == ""}
+	reply, err := askSigner(ctx, x.manager, PathSign, req, x.manager.handleSign)
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (x *exchange) turn(ctx context.Context) error {
 }
 
 func (x *exchange) write(m peering.Message) error {
-	m.Clock, m.Have = x.e.cluster.Clock()-x.began, x.theirs.digest
+	m.Clock, m.Have = x.manager.cluster.Clock()-x.began, x.theirs.digest
 	x.conn.SetDeadline(time.Now().Add(turnTimeout))
 	return m.Write(x.conn)
 }
@@ -142,52 +142,52 @@ func (x *exchange) hangUp(why error) error {
 // receive waits for a list. If that is refused, both domains learn why.
 func (x *exchange) receive() (err error) {
 	if x.last, err = peering.ReadMessage(x.conn, peering.MaxMessage); err == nil {
-		err = x.take(x.last)
+		err = x.applyMessage(x.last)
 	}
 	var refusal *peering.Refusal
 	if !errors.As(err, &refusal) {
 		return err
 	}
-	if x.e.heard.refuse(x.in.Peering, refusal, x.e.cluster.Clock()) {
-		x.e.log.Warn("a list of another domain was refused", "domain", x.name, "from", x.conn.RemoteAddr().String(), "err", err)
+	if x.manager.peers.countRefusal(x.receiver.Peering, refusal, x.manager.cluster.Clock()) {
+		x.manager.log.Warn("a list of another domain was refused", "domain", x.name, "from", x.conn.RemoteAddr().String(), "err", err)
 	}
 	return x.hangUp(err)
 }
 
-func (x *exchange) take(m peering.Message) error {
+func (x *exchange) applyMessage(m peering.Message) error {
 	if m.Error != "" {
-		return hungUp(avahi.Printable(m.Error, maxReason))
+		return hangUpError(avahi.Printable(m.Error, maxReason))
 	}
-	e := x.e
-	l, err := x.in.Receive(m.Signed, e.cluster.Clock()-x.began)
+	e := x.manager
+	l, err := x.receiver.Receive(m.Signed, e.cluster.Clock()-x.began)
 	if err == nil && m.Services != nil {
-		x.theirs, err = readContent(m.Services)
+		x.theirs, err = decodeServiceList(m.Services)
 	}
-	r, known := e.book().Find(x.in.Peering)
+	r, known := e.book().Find(x.receiver.Peering)
 	switch {
 	case err != nil || !known || r.Ended != "": // a peering that is being accepted is not known yet
 		return err
-	case !r.CA.Equal(x.in.CA):
+	case !r.CA.Equal(x.receiver.CA):
 		return errCAChanged
 	case l.Revoked:
 		r.Ended = peering.RevokedThere
-		e.note(r)
+		e.mergeRecords(r)
 		e.audit.Note(audit.Record{By: "the domain " + r.Name, From: x.conn.RemoteAddr().String(), Action: string(api.VerbDomainRevoke), Target: r.Name, Outcome: api.Carried})
 		return errEnded
 	case l.Services == "" || l.Services != x.theirs.digest:
 		return nil // it only proves who is there
 	}
-	if !slices.Equal(l.Addrs, r.Addrs) && e.heard.mayMove(r.ID, e.cluster.Clock()) {
+	if !slices.Equal(l.Addrs, r.Addrs) && e.peers.mayMove(r.ID, e.cluster.Clock()) {
 		r.Addrs, r.AddrChanges = l.Addrs, r.AddrChanges+1
-		e.note(r)
+		e.mergeRecords(r)
 	}
-	e.heard.change(r.ID, func(k *link) {
+	e.peers.update(r.ID, func(k *peerState) {
 		k.directUntil = x.began + l.End
-		if x.calling {
+		if x.isCaller {
 			k.callsUntil = e.cluster.Clock() + 3*turnPause
 		}
 	})
-	e.keep(r.ID, x.theirs, x.began+l.End)
-	e.cluster.SetTag(cluster.TagDomains, e.tag())
+	e.applyList(r.ID, x.theirs, x.began+l.End)
+	e.cluster.SetTag(cluster.TagDomains, e.gossipTag())
 	return nil
 }

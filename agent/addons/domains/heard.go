@@ -13,21 +13,20 @@ import (
 // moveEvery limits how often another domain can have new addresses written to the cards of this one.
 const moveEvery = 10 * time.Minute
 
-// content holds the services of a list.
-type content struct {
+type serviceList struct {
 	text     []byte
 	digest   string
 	services []dns.Service
 }
 
-func readContent(text []byte) (content, error) {
+func decodeServiceList(text []byte) (serviceList, error) {
 	services, err := peering.DecodeServices(text)
-	return content{text, peering.Digest(text), services}, err
+	return serviceList{text, peering.Digest(text), services}, err
 }
 
-// link is what this agent knows of another domain. Its moments are on this host's clock.
-type link struct {
-	content
+// peerState is what this agent knows of another domain. Its moments are on this host's clock.
+type peerState struct {
+	serviceList
 	end time.Duration // of the newest list; 0 = there was none
 
 	directUntil time.Duration // this agent has something from that domain itself to tell the members
@@ -40,38 +39,38 @@ type link struct {
 	refusals map[peering.Reason]int
 }
 
-// heard holds the links by the ID of their peering. None of it is stored.
-type heard struct {
+// peerStates has them by the ID of their peering. None of it is stored.
+type peerStates struct {
 	mu    sync.Mutex
-	links map[string]link
+	links map[string]peerState
 }
 
-func (h *heard) of(id string) link {
+func (h *peerStates) get(id string) peerState {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.links[id]
 }
 
-func (h *heard) change(id string, f func(*link)) {
+func (h *peerStates) update(id string, f func(*peerState)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.links == nil {
-		h.links = map[string]link{}
+		h.links = map[string]peerState{}
 	}
 	l := h.links[id]
 	f(&l)
 	h.links[id] = l
 }
 
-func (h *heard) forget(id string) {
+func (h *peerStates) forget(id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.links, id)
 }
 
-// refuse counts a refusal, and reports whether it is the first since a list counted.
-func (h *heard) refuse(id string, r *peering.Refusal, now time.Duration) (first bool) {
-	h.change(id, func(l *link) {
+// countRefusal counts a refusal, and reports whether it is the first since a list counted.
+func (h *peerStates) countRefusal(id string, r *peering.Refusal, now time.Duration) (first bool) {
+	h.update(id, func(l *peerState) {
 		counts := map[peering.Reason]int{} // others may be reading the old map
 		maps.Copy(counts, l.refusals)
 		counts[r.Reason]++
@@ -81,8 +80,8 @@ func (h *heard) refuse(id string, r *peering.Refusal, now time.Duration) (first 
 	return first
 }
 
-func (h *heard) mayMove(id string, now time.Duration) (may bool) {
-	h.change(id, func(l *link) {
+func (h *peerStates) mayMove(id string, now time.Duration) (may bool) {
+	h.update(id, func(l *peerState) {
 		if may = now >= l.staysUntil; may {
 			l.staysUntil = now + moveEvery
 		}
@@ -90,22 +89,22 @@ func (h *heard) mayMove(id string, now time.Duration) (may bool) {
 	return may
 }
 
-// keep puts a list in force, unless this agent has a newer one.
-func (e *Manager) keep(id string, c content, end time.Duration) {
-	e.heard.change(id, func(l *link) {
+// applyList puts a list in force, unless this agent has a newer one.
+func (e *Manager) applyList(id string, c serviceList, end time.Duration) {
+	e.peers.update(id, func(l *peerState) {
 		if end <= l.end {
 			return
 		}
 		if c.digest != l.digest || l.end <= e.cluster.Clock() {
 			wait.Wake(e.changed)
 		}
-		l.content, l.end, l.failure, l.refusal = c, end, "", ""
+		l.serviceList, l.end, l.failure, l.refusal = c, end, "", ""
 	})
 }
 
-// living returns the services of another domain; there are none after the end of its list.
-func (e *Manager) living(id string) (services []dns.Service, up bool) {
-	if l := e.heard.of(id); l.end > e.cluster.Clock() {
+// liveServices returns the services of another domain; there are none after the end of its list.
+func (e *Manager) liveServices(id string) (services []dns.Service, up bool) {
+	if l := e.peers.get(id); l.end > e.cluster.Clock() {
 		return l.services, true
 	}
 	return nil, false

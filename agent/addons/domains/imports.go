@@ -20,9 +20,9 @@ const (
 	importRetry = 5 * time.Second
 )
 
-// keepImports keeps the services of other domains in the namespace of domains.import while this agent has the
+// syncImports keeps the services of other domains in the namespace of domains.import while this agent has the
 // duty, until ctx ends.
-func (e *Manager) keepImports(ctx context.Context) {
+func (e *Manager) syncImports(ctx context.Context) {
 	var (
 		filled string // the namespace that has them
 		done   *view
@@ -59,7 +59,7 @@ func (e *Manager) keepImports(ctx context.Context) {
 // awaitsLists reports whether this agent has just started, and would delete imports only because it has not heard
 // of them yet.
 func (e *Manager) awaitsLists() bool {
-	return time.Since(e.cluster.Started) < peering.Life && slices.ContainsFunc(e.book().Active(), func(r peering.Record) bool { return e.heard.of(r.ID).end == 0 })
+	return time.Since(e.cluster.Started) < peering.Life && slices.ContainsFunc(e.book().Active(), func(r peering.Record) bool { return e.peers.get(r.ID).end == 0 })
 }
 
 func importInto(ctx context.Context, api config.KubernetesAPI, namespace string, domains []dns.Domain) error {

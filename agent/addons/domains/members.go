@@ -26,14 +26,14 @@ const (
 	tagDigits = 8
 )
 
-// tag names this host's book in gossip, and after a dot the lists that it has at first hand; "" = it has neither.
+// gossipTag names this host's book in gossip, and after a dot the lists that it has at first hand; "" = it has neither.
 // Gossip only says whom to ask.
-func (e *Manager) tag() string {
+func (e *Manager) gossipTag() string {
 	book, digest := e.store.read()
 	tag := fmt.Sprintf("%.*s", tagDigits, digest)
 	var direct []byte
 	for _, r := range book.Active() {
-		if l := e.heard.of(r.ID); l.directUntil > e.cluster.Clock() {
+		if l := e.peers.get(r.ID); l.directUntil > e.cluster.Clock() {
 			direct = fmt.Append(direct, r.ID, l.digest)
 		}
 	}
@@ -69,7 +69,7 @@ func (e *Manager) handleNews(_ context.Context, _ string, in newsRequest) (news,
 		out.Book = book
 	}
 	for _, r := range book.Active() {
-		l := e.heard.of(r.ID)
+		l := e.peers.get(r.ID)
 		if l.directUntil <= now {
 			continue
 		}
@@ -87,22 +87,22 @@ func (e *Manager) fetchNews(ctx context.Context, node string) {
 	book, digest := e.store.read()
 	req, asked := newsRequest{digest, map[string]string{}}, e.cluster.Clock()
 	for _, r := range book.Active() {
-		req.Lists[r.ID] = e.heard.of(r.ID).digest
+		req.Lists[r.ID] = e.peers.get(r.ID).digest
 	}
 	var got news
 	if e.cluster.AskServer(ctx, node, PathNews, req, &got) != nil {
 		return
 	}
-	e.learn(node, got.Book...)
+	e.mergeMemberRecords(node, got.Book...)
 	for _, r := range e.book().Active() {
-		n, c := got.Lists[r.ID], e.heard.of(r.ID).content
-		if fresh, err := readContent(n.Services); err == nil {
+		n, c := got.Lists[r.ID], e.peers.get(r.ID).serviceList
+		if fresh, err := decodeServiceList(n.Services); err == nil {
 			c = fresh
 		}
 		if n.Left > 0 && c.digest == n.Digest {
-			e.keep(r.ID, c, asked+min(n.Left, peering.Life)) // counted from the question, so no list grows younger
+			e.applyList(r.ID, c, asked+min(n.Left, peering.Life)) // counted from the question, so no list grows younger
 		}
-		e.heard.change(r.ID, func(l *link) {
+		e.peers.update(r.ID, func(l *peerState) {
 			if n.Calls && node < e.node {
 				l.yieldUntil = asked + newsEvery
 			}
@@ -154,8 +154,8 @@ func (e *Manager) followMembers(ctx context.Context) {
 	}
 }
 
-// catchUp asks all members before a decision.
-func (e *Manager) catchUp(ctx context.Context) {
+// fetchAllNews asks all members before a decision.
+func (e *Manager) fetchAllNews(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, m := range e.otherServers() {
 		wg.Go(func() { e.fetchNews(ctx, m.Node) })
@@ -171,19 +171,19 @@ func (e *Manager) commit(ctx context.Context, r peering.Record) error {
 	for _, m := range e.otherServers() {
 		wg.Go(func() { _ = e.cluster.Ask(ctx, m.Node, PathRecord, r, &cluster.Empty{}) })
 	}
-	e.note(r)
+	e.mergeRecords(r)
 	return e.store.save()
 }
 
 func (e *Manager) handleRecord(_ context.Context, from string, r peering.Record) (cluster.Empty, error) {
-	e.learn(from, r)
+	e.mergeMemberRecords(from, r)
 	return cluster.Empty{}, e.store.save()
 }
 
-// learn takes records from a member. The arbiter writes down which peerings begin or end by them, since that member
+// mergeMemberRecords takes records from a member. The arbiter writes down which peerings begin or end by them, since that member
 // controls its own audit.
-func (e *Manager) learn(from string, records ...peering.Record) {
-	was, now := e.note(records...)
+func (e *Manager) mergeMemberRecords(from string, records ...peering.Record) {
+	was, now := e.mergeRecords(records...)
 	if !e.cluster.Quorum.IsLeader() {
 		return
 	}

@@ -22,9 +22,8 @@ const (
 // shortID is how many characters of an ID people see.
 const shortID = 8
 
-// order carries out an order about domains on this host.
-func (e *Manager) order(ctx context.Context, o api.Order, d api.Done) (_ api.Done, err error) {
-	e.catchUp(ctx)
+func (e *Manager) handleOrder(ctx context.Context, o api.Order, d api.Done) (_ api.Done, err error) {
+	e.fetchAllNews(ctx)
 	spec := *cmp.Or(o.Domain, &api.DomainSpec{})
 	name := strings.TrimSuffix(strings.ToLower(strings.TrimSpace(o.To)), ".internal")
 	d.Term = e.cluster.Term.Load()
@@ -106,7 +105,7 @@ func (e *Manager) accept(ctx context.Context, name, line string) (text string, u
 		return "", false, err
 	}
 	x, err := e.connect(ctx, r, &peering.Acceptance{Secret: i.Secret, Domain: e.domain})
-	var refused hungUp
+	var refused hangUpError
 	switch {
 	case errors.As(err, &refused) || errors.Is(err, errNoSigner):
 		return "", false, fmt.Errorf("accept the invitation of %s: %w", i.Domain, err)
@@ -130,7 +129,7 @@ func (e *Manager) revoke(ctx context.Context, name string) (text string, unchang
 		}
 		if r.Accepted() {
 			text = fmt.Sprintf("the peering with %s has ended: neither domain lists the other's services any more", r.Name)
-			if _, up := e.living(r.ID); !up {
+			if _, up := e.liveServices(r.ID); !up {
 				text += "; it is silent now, and may have to revoke the peering on its side"
 			}
 		}

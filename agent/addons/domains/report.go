@@ -29,8 +29,8 @@ func (e *Manager) Domains(context.Context) (api.Domains, error) {
 			p.State, p.Why = api.PeeringEnded, string(r.Ended)
 			shown = append(shown, r)
 		default:
-			l := e.heard.of(r.ID)
-			services, up := e.living(r.ID)
+			l := e.peers.get(r.ID)
+			services, up := e.liveServices(r.ID)
 			p.State, p.Services, p.Why = api.PeeringConnected, len(services), l.refusal
 			if !up {
 				p.State, p.Why = api.PeeringSilent, cmp.Or(l.refusal, l.failure, "no list has come yet")
@@ -48,7 +48,7 @@ func (e *Manager) Domains(context.Context) (api.Domains, error) {
 // Services lists what the other domains publish.
 func (e *Manager) Services() (out []api.Service) {
 	for _, r := range e.book().Active() {
-		services, _ := e.living(r.ID)
+		services, _ := e.liveServices(r.ID)
 		for _, s := range services {
 			v := api.Service{Name: s.Name, Type: s.Type, Port: int(s.Port), TXT: s.TXT, Description: s.Description, Origin: "domain", Domain: r.Name, DNSName: dns.Host(s.Name, r.Name)}
 			for _, a := range s.Addrs {
@@ -65,11 +65,11 @@ func (e *Manager) Metrics(s *api.Set) {
 	active := e.book().Active()
 	s.Add("relevo_domains", float64(len(active)))
 	for _, r := range active {
-		services, up := e.living(r.ID)
+		services, up := e.liveServices(r.ID)
 		s.Bool("relevo_domain_up", up, r.Name)
 		s.Add("relevo_domain_services", float64(len(services)), r.Name)
 		for _, reason := range peering.Reasons {
-			s.Add("relevo_domain_lists_refused_total", float64(e.heard.of(r.ID).refusals[reason]), r.Name, string(reason))
+			s.Add("relevo_domain_lists_refused_total", float64(e.peers.get(r.ID).refusals[reason]), r.Name, string(reason))
 		}
 	}
 	e.mu.Lock()

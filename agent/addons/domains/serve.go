@@ -38,15 +38,15 @@ func (e *Manager) Serve(ctx context.Context, c *tls.Conn, admit func() error) (e
 		return err
 	}
 	if a := x.last.Accept; a != nil {
-		if err := e.redeem(ctx, c, *a); err != nil {
+		if err := e.redeemInvitation(ctx, c, *a); err != nil {
 			return x.hangUp(err)
 		}
 	}
 	r, _ := e.book().Find(c.ConnectionState().ServerName)
-	if err := x.begin(r); err != nil {
+	if err := x.verifyPeer(r); err != nil {
 		return x.hangUp(err)
 	}
-	if err = x.turn(ctx); err == nil {
+	if err = x.swapLists(ctx); err == nil {
 		err = admit()
 	}
 	if err == nil {
@@ -58,8 +58,8 @@ func (e *Manager) Serve(ctx context.Context, c *tls.Conn, admit func() error) (e
 	return err
 }
 
-// redeem turns an invitation into a peering with the caller. The caller reads the error.
-func (e *Manager) redeem(ctx context.Context, c *tls.Conn, a peering.Acceptance) error {
+// redeemInvitation turns an invitation into a peering with the caller. The caller reads the error.
+func (e *Manager) redeemInvitation(ctx context.Context, c *tls.Conn, a peering.Acceptance) error {
 	state := c.ConnectionState()
 	id := state.ServerName
 	if peering.ID(a.Secret) != id {
@@ -73,7 +73,7 @@ func (e *Manager) redeem(ctx context.Context, c *tls.Conn, a peering.Acceptance)
 	if e.cluster.Arbiter.Await(ctx) != nil { // this host may be cut off, and have missed the invitation's end
 		return errors.New("it cannot accept a domain now: `relevo status` there tells why")
 	}
-	e.catchUp(ctx)
+	e.fetchAllNews(ctx)
 	r, _ := e.book().Find(id)
 	if r.FirstCA.Equal(a.CA) && r.Ended == "" {
 		return nil // the first answer was lost

@@ -19,8 +19,7 @@ var errNoSigner = errors.New("no server signs for this domain: `relevo members` 
 // settling is how long an agent needs after its start to learn the services of the members.
 const settling = 3 * time.Second
 
-// signer remembers what this agent got from members with the CA's key.
-type signer struct {
+type signerCache struct {
 	mu    sync.Mutex
 	last  string                // the member that answered
 	certs map[string]credential // by peering

@@ -28,7 +28,7 @@ type store struct {
 	path, cluster string
 
 	mu     sync.Mutex
-	now    peering.Book
+	book   peering.Book
 	digest string
 
 	writing sync.Mutex
@@ -55,16 +55,16 @@ func (s *store) open(dir, cluster string) error {
 func (s *store) read() (book peering.Book, digest string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.now, s.digest
+	return s.book, s.digest
 }
 
 func (s *store) add(records ...peering.Record) (was, now peering.Book) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	was = s.now
-	s.now = s.now.With(records...)
-	s.digest = s.now.Digest()
-	return was, s.now
+	was = s.book
+	s.book = s.book.With(records...)
+	s.digest = s.book.Digest()
+	return was, s.book
 }
 
 // save writes the book if the file has another one.
@@ -91,19 +91,19 @@ func (e *Manager) book() peering.Book {
 	return book
 }
 
-// note merges records into this host's book. The members fetch it, and keepBook writes it.
-func (e *Manager) note(records ...peering.Record) (was, now peering.Book) {
+// mergeRecords merges records into this host's book. The members fetch it, and saveBookOnChange writes it.
+func (e *Manager) mergeRecords(records ...peering.Record) (was, now peering.Book) {
 	if len(records) > 0 {
 		was, now = e.store.add(records...)
 		wait.Wake(e.changed)
 		wait.Wake(e.unsaved)
-		wait.Wake(e.toCall)
+		wait.Wake(e.wakeCaller)
 	}
 	return was, now
 }
 
-// keepBook writes the book when it has changed, until ctx ends.
-func (e *Manager) keepBook(ctx context.Context) {
+// saveBookOnChange writes the book when it has changed, until ctx ends.
+func (e *Manager) saveBookOnChange(ctx context.Context) {
 	for running := true; running; {
 		// The pause gathers changes into one write, and lies between the tries on a disk that fails.
 		running = wait.On(ctx, e.unsaved) && wait.For(ctx, 2*time.Second)

@@ -17,8 +17,8 @@ func TestStoreBelongsToOneCluster(t *testing.T) {
 	}
 	for cluster, want := range map[string]int{"home": 1, "school": 0} {
 		var s store
-		if err := s.open(dir, cluster); err != nil || len(s.now) != want {
-			t.Errorf("%s finds %+v, %v", cluster, s.now, err)
+		if err := s.open(dir, cluster); err != nil || len(s.book) != want {
+			t.Errorf("%s finds %+v, %v", cluster, s.book, err)
 		}
 	}
 	if os.Truncate(first.path, 10) != nil || new(store).open(dir, "home") == nil {

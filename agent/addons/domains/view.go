@@ -30,8 +30,8 @@ func newView(own dns.Domain, others []dns.Domain, published []byte) *view {
 	return &view{own, others, published, peering.Digest(published), sync.OnceValue(func() *dns.Zone { return dns.NewZone(own, others) })}
 }
 
-// keepView makes a new view after every change and at the end of a list, until ctx ends.
-func (e *Manager) keepView(ctx context.Context) {
+// refreshViewOnChange makes a new view after every change and at the end of a list, until ctx ends.
+func (e *Manager) refreshViewOnChange(ctx context.Context) {
 	var told []string
 	wasUp := map[string]bool{}
 	for next := settling; wait.ForOr(ctx, next, e.changed); {
@@ -41,12 +41,12 @@ func (e *Manager) keepView(ctx context.Context) {
 		}
 		var others []dns.Domain
 		for _, r := range e.book().Active() {
-			services, up := e.living(r.ID)
+			services, up := e.liveServices(r.ID)
 			others = append(others, dns.Domain{Name: r.Name, Services: services})
 			if up {
-				next = min(next, e.heard.of(r.ID).end-e.cluster.Clock())
+				next = min(next, e.peers.get(r.ID).end-e.cluster.Clock())
 			}
-			if left := e.heard.of(r.ID).directUntil - e.cluster.Clock(); left > 0 { // then the tag changes
+			if left := e.peers.get(r.ID).directUntil - e.cluster.Clock(); left > 0 { // then the tag changes
 				next = min(next, left)
 			}
 			if up != wasUp[r.ID] {
@@ -55,7 +55,7 @@ func (e *Manager) keepView(ctx context.Context) {
 			}
 		}
 		all, published := e.services.Living()
-		own, text := dns.Domain{Name: e.domain, Services: all}, e.encode(published)
+		own, text := dns.Domain{Name: e.domain, Services: all}, e.encodePublished(published)
 		if v := e.view.Load(); !reflect.DeepEqual(v.own, own) || !reflect.DeepEqual(v.others, others) || !bytes.Equal(v.published, text) {
 			v = newView(own, others, text)
 			e.view.Store(v)
@@ -64,19 +64,19 @@ func (e *Manager) keepView(ctx context.Context) {
 			} else {
 				e.noteProblem("names", nil, "")
 			}
-			if now := v.places(); !slices.Equal(now, told) {
+			if now := v.serviceLocations(); !slices.Equal(now, told) {
 				told = now
 				e.hooks.Post(hooks.Event{Event: hooks.Services, Node: e.node, Subject: "the services have changed", Term: e.cluster.Term.Load()})
 			}
 		}
-		e.cluster.SetTag(cluster.TagDomains, e.tag())
+		e.cluster.SetTag(cluster.TagDomains, e.gossipTag())
 		rest := min(next, e.services.Catalog.Pace())
 		wait.For(ctx, rest)
 		next -= rest
 	}
 }
 
-func (e *Manager) encode(published []dns.Service) []byte {
+func (e *Manager) encodePublished(published []dns.Service) []byte {
 	text, left := peering.EncodeServices(published)
 	var err error
 	if left > 0 {
@@ -86,8 +86,8 @@ func (e *Manager) encode(published []dns.Service) []byte {
 	return text
 }
 
-// places lists what hooks hear about: where each service is. They have other events for agents and masters.
-func (v *view) places() (out []string) {
+// serviceLocations lists what hooks hear about: where each service is. They have other events for agents and masters.
+func (v *view) serviceLocations() (out []string) {
 	for _, d := range append([]dns.Domain{v.own}, v.others...) {
 		for _, s := range d.Services {
 			if s.Type != cluster.AgentType && s.Type != cluster.KubernetesType {

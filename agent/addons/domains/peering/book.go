@@ -76,7 +76,7 @@ func (r Record) Open(now time.Time, ownCA string) error {
 	return nil
 }
 
-func (r Record) valid() bool {
+func (r Record) isValid() bool {
 	id, err := hex.DecodeString(r.ID)
 	named := peer.ValidCluster(r.Name) == nil
 	invitation := !r.Accepted() && len(r.CA) == 0 && len(r.Invited)+len(r.Addrs) == 0 && (named || r.Name == "")
@@ -85,8 +85,8 @@ func (r Record) valid() bool {
 		validAddrs(r.Invited) && validAddrs(r.Addrs)
 }
 
-// merge joins two states of a record. Their order does not matter, and an ending is never undone.
-func merge(a, b Record) Record {
+// mergeRecord joins two states of a record. Their order does not matter, and an ending is never undone.
+func mergeRecord(a, b Record) Record {
 	if cmp.Or(bytes.Compare(a.FirstCA, b.FirstCA), cmp.Compare(a.CAChanges, b.CAChanges), bytes.Compare(a.CA, b.CA), cmp.Compare(a.Name, b.Name)) < 0 {
 		a, b = b, a
 	}
@@ -110,11 +110,11 @@ type Book []Record
 func (b Book) With(records ...Record) Book {
 	byID := map[string]Record{}
 	for _, r := range slices.Concat(b, records) {
-		if !r.valid() {
+		if !r.isValid() {
 			continue
 		}
 		if was, ok := byID[r.ID]; ok {
-			r = merge(was, r)
+			r = mergeRecord(was, r)
 		}
 		if r.Ended != "" {
 			r.Invited, r.Addrs = nil, nil

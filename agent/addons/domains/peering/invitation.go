@@ -47,10 +47,10 @@ func ID(secret []byte) string {
 
 // Line returns the invitation as one word of letters and digits.
 func (i Invitation) Line() string {
-	return lineOf(slices.Concat(i.Secret, i.CA, []byte(i.Domain+" "+strings.Join(i.Addrs, " "))))
+	return encodeLine(slices.Concat(i.Secret, i.CA, []byte(i.Domain+" "+strings.Join(i.Addrs, " "))))
 }
 
-func lineOf(body []byte) string {
+func encodeLine(body []byte) string {
 	return linePrefix + lineEncoding.EncodeToString(slices.Concat(body, checksum(body)))
 }
 

@@ -100,7 +100,7 @@ func (r *Receiver) Receive(s Signed, now time.Duration) (List, error) {
 	l.End = min(l.End, now+Life)
 	l.Addrs = slices.DeleteFunc(l.Addrs[:min(len(l.Addrs), MaxAddrs)], func(a string) bool {
 		at, err := netip.ParseAddrPort(a)
-		return err != nil || !elsewhere(at.Addr()) || !validAddrs([]string{a})
+		return err != nil || !mayBeRemote(at.Addr()) || !validAddrs([]string{a})
 	})
 	return l, nil
 }

@@ -39,7 +39,7 @@ func FuzzInvitation(f *testing.F) {
 	f.Add([]byte(invitation.Line()))
 	f.Add(append(make([]byte, 48), "home a:1 [::1]:2"...))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		for _, line := range []string{string(b), lineOf(b)} {
+		for _, line := range []string{string(b), encodeLine(b)} {
 			i, err := ParseInvitation(line)
 			if again, _ := ParseInvitation(i.Line()); err == nil && (!reflect.DeepEqual(i, again) || strings.ContainsFunc(fmt.Sprint(i), unicode.IsControl)) {
 				t.Errorf("%+v is read again as %+v", i, again)
@@ -94,7 +94,7 @@ func FuzzBook(f *testing.F) {
 		var records Book
 		json.Unmarshal(text, &records)
 		book := Book{}.With(records...)
-		if book.With(book...).Digest() != book.Digest() || slices.ContainsFunc(book, func(r Record) bool { return !r.valid() }) {
+		if book.With(book...).Digest() != book.Digest() || slices.ContainsFunc(book, func(r Record) bool { return !r.isValid() }) {
 			t.Errorf("%+v", book)
 		}
 	})

@@ -58,19 +58,19 @@ func DecodeServices(text []byte) (out []dns.Service, err error) {
 		if err := dec.Decode(&s); err != nil {
 			return nil, refuse(Malformed, "service %d cannot be read", n)
 		}
-		if s = clean(s); s.Name != "" && dns.ValidType(s.Type) && len(s.Addrs) > 0 {
+		if s = sanitizeService(s); s.Name != "" && dns.ValidType(s.Type) && len(s.Addrs) > 0 {
 			out = append(out, s)
 		}
 	}
 	return out, nil
 }
 
-func clean(s dns.Service) dns.Service {
+func sanitizeService(s dns.Service) dns.Service {
 	s.Name, s.Description = avahi.Printable(s.Name, maxText), avahi.Printable(s.Description, maxText)
-	s.TXT, s.Subtypes = cleanTexts(s.TXT), cleanTexts(s.Subtypes)
+	s.TXT, s.Subtypes = sanitizeTexts(s.TXT), sanitizeTexts(s.Subtypes)
 	var addrs []netip.Addr
 	for _, a := range s.Addrs {
-		if elsewhere(a) && len(addrs) < MaxAddrs {
+		if mayBeRemote(a) && len(addrs) < MaxAddrs {
 			addrs = append(addrs, a.Unmap())
 		}
 	}
@@ -78,7 +78,7 @@ func clean(s dns.Service) dns.Service {
 	return s
 }
 
-func cleanTexts(texts []string) []string {
+func sanitizeTexts(texts []string) []string {
 	texts = slices.Clone(texts[:min(len(texts), maxTexts)])
 	size := 0
 	for i, t := range texts {
@@ -90,6 +90,6 @@ func cleanTexts(texts []string) []string {
 	return texts
 }
 
-// elsewhere reports whether an address can be in another domain. Loopback and link-local ones would lead a
+// mayBeRemote reports whether an address can be in another domain. Loopback and link-local ones would lead a
 // client to its own host or link.
-func elsewhere(a netip.Addr) bool { return a.IsGlobalUnicast() && a.Zone() == "" }
+func mayBeRemote(a netip.Addr) bool { return a.IsGlobalUnicast() && a.Zone() == "" }
