@@ -101,6 +101,6 @@ func (b book) recipients() []recipient {
 
 func (r recipient) String() string { return fmt.Sprintf("%s (%s)", r.id, r.Target) }
 
-func (r recipient) describe() api.NotifyTarget {
+func (r recipient) toAPI() api.NotifyTarget {
 	return api.NotifyTarget{ID: r.id, Kind: string(r.Kind), Host: r.Host}
 }

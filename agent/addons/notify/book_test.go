@@ -30,7 +30,7 @@ func TestBook(t *testing.T) {
 
 func TestFile(t *testing.T) {
 	f := &file{path: filepath.Join(t.TempDir(), bookFile), cluster: "ours"}
-	if err := f.save(func() stored { return stored{Book: book{{ID: "00000a", URL: "http://pi/x"}}} }); err != nil {
+	if err := f.save(func() fileContent { return fileContent{Book: book{{ID: "00000a", URL: "http://pi/x"}}} }); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(f.path); err != nil || info.Mode() != 0o600 {

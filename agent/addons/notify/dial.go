@@ -62,11 +62,11 @@ func (m *Manager) prepareForFence() {
 	for _, r := range recipients {
 		hosts = append(hosts, (&url.URL{Host: r.Host}).Hostname())
 	}
-	m.dialer.remember(hosts)
+	m.dialer.cacheAddresses(hosts)
 }
 
-// remember wakes run if one of some names is new, or due.
-func (d *dialer) remember(hosts []string) {
+// cacheAddresses wakes run if one of some names is new, or due.
+func (d *dialer) cacheAddresses(hosts []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for host := range d.names {

@@ -32,7 +32,7 @@ func TestDialWithoutResolver(t *testing.T) {
 	}
 	check("without a fence", nil, "ntfy.example:443")
 	for range 2 {
-		d.remember([]string{"ntfy.example"})
+		d.cacheAddresses([]string{"ntfy.example"})
 		d.refresh(t.Context())
 	}
 	if lookups != 1 {
@@ -41,6 +41,6 @@ func TestDialWithoutResolver(t *testing.T) {
 	check("the resolver answers", nil, "ntfy.example:443")
 	check("the name is gone", &net.DNSError{IsNotFound: true}, "ntfy.example:443")
 	check("the resolver is cut off", &net.DNSError{IsTimeout: true}, "[2001:db8::1]:443", "192.0.2.1:443")
-	d.remember(nil)
+	d.cacheAddresses(nil)
 	check("the target was removed", &net.DNSError{IsTimeout: true}, "ntfy.example:443")
 }

@@ -29,8 +29,8 @@ const (
 	gatherTime = 500 * time.Millisecond
 )
 
-// advertise sets the gossip tag. The caller holds mu.
-func (m *Manager) advertise() {
+// publishTag sets the gossip tag. The caller holds mu.
+func (m *Manager) publishTag() {
 	s := m.state
 	if !s.inUse && len(s.book) == 0 {
 		m.cluster.SetTag(cluster.TagNotify, "")
@@ -124,7 +124,7 @@ func parseMember(g gossip.Member, trusted bool) member {
 		Connected: has(flagConnected)}
 }
 
-func forDecision(members []member) []alert.Member {
+func toAlertMembers(members []member) []alert.Member {
 	all := make([]alert.Member, len(members))
 	for i, p := range members {
 		all[i] = p.Member
@@ -146,8 +146,8 @@ func (m *Manager) peers(wanted func(member) bool) []string {
 func isAlive(p member) bool   { return !p.Lost }
 func takesPart(p member) bool { return !p.Lost && p.Eligible }
 
-// coordinate keeps this host's replica current, and runs the sender while this host is elected.
-func (m *Manager) coordinate(ctx context.Context) {
+// runElection keeps this host's replica current, and runs the sender while this host is elected.
+func (m *Manager) runElection(ctx context.Context) {
 	gossiped := m.cluster.Pool.Watch()
 	defer m.cluster.Pool.Unwatch(gossiped)
 	var (
@@ -165,7 +165,7 @@ func (m *Manager) coordinate(ctx context.Context) {
 		}
 		var retry bool
 		fetched, retry = m.fetchNews(ctx, members, fetched)
-		inUse := m.updateUse(members)
+		inUse := m.updateInUse(members)
 		m.prepareForFence()
 		if !inUse {
 			usedSince = time.Time{}
@@ -173,7 +173,7 @@ func (m *Manager) coordinate(ctx context.Context) {
 			usedSince = time.Now()
 		}
 		// At first the tags of the others are still on their way.
-		elected := inUse && time.Since(usedSince) >= checkInterval && m.elect(ctx) == m.node
+		elected := inUse && time.Since(usedSince) >= checkInterval && m.electSender(ctx) == m.node
 		if elected && stopSender == nil {
 			stopSender = m.startSender(ctx)
 		} else if !elected && stopSender != nil {
@@ -198,9 +198,9 @@ func (m *Manager) coordinate(ctx context.Context) {
 	}
 }
 
-// updateUse notes and returns whether anybody wants notifications. A host without the targets needs to know only to
+// updateInUse notes and returns whether anybody wants notifications. A host without the targets needs to know only to
 // announce its hooks and its stop.
-func (m *Manager) updateUse(members []member) bool {
+func (m *Manager) updateInUse(members []member) bool {
 	inUse := m.hooks.Installed() || slices.ContainsFunc(members, func(p member) bool { return p.hooks && p.Node != m.node })
 	if !m.mayHaveURLs(m.node) {
 		hasHooks := m.hooks.Installed() && !m.cluster.Identity.Guest()
@@ -216,10 +216,10 @@ func (m *Manager) updateUse(members []member) bool {
 	return inUse
 }
 
-// elect returns the sender. Gossip is slow to give hosts up when most have failed, since few are left to confirm it.
+// electSender returns the sender. Gossip is slow to give hosts up when most have failed, since few are left to confirm it.
 // Raft notices that case within seconds, so a server without a leader calls those that rank before it.
-func (m *Manager) elect(ctx context.Context) string {
-	members := forDecision(m.members())
+func (m *Manager) electSender(ctx context.Context) string {
+	members := toAlertMembers(m.members())
 	for {
 		sender := alert.Elect(members)
 		if sender == "" || sender == m.node || m.cluster.Quorum.Leader() != "" || !m.cluster.InRaft(m.node) {

@@ -102,7 +102,7 @@ func New(c *cluster.Directory, h *hooks.Runner, s *status.Reporter) *Manager {
 	m.state.ledger = sent.Ledger
 	m.state.senderVersion = sent.Ledger.Version
 	m.state.inUse = len(m.state.recipients) > 0
-	m.advertise()
+	m.publishTag()
 	return m
 }
 
@@ -118,9 +118,9 @@ func (m *Manager) Register(mux *rpc.Mux) {
 // Run works until ctx ends.
 func (m *Manager) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	wg.Go(func() { m.persist(ctx) })
+	wg.Go(func() { m.saveOnChange(ctx) })
 	wg.Go(func() { m.dialer.run(ctx) })
-	m.coordinate(ctx)
+	m.runElection(ctx)
 	wg.Wait()
 	return nil
 }
@@ -169,7 +169,7 @@ func (m *Manager) update(change func(*state)) {
 	defer m.mu.Unlock()
 	before := m.state
 	change(&m.state)
-	m.advertise()
+	m.publishTag()
 	newBook := !slices.Equal(before.book, m.state.book)
 	if newBook || !before.ledger.Version.Covers(m.state.ledger.Version) {
 		wait.Wake(m.unsaved)

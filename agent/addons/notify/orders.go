@@ -21,33 +21,33 @@ import (
 // Orders lists the requests about targets. None needs a quorum.
 func (m *Manager) Orders() []api.Action {
 	return []api.Action{
-		{Verb: api.VerbNotifyAdd, On: api.OnThisHost, Do: m.order},
-		{Verb: api.VerbNotifyTest, On: api.OnThisHost, Do: m.order},
-		{Verb: api.VerbNotifyRemove, On: api.OnThisHost, Do: m.order},
+		{Verb: api.VerbNotifyAdd, On: api.OnThisHost, Do: m.handleOrder},
+		{Verb: api.VerbNotifyTest, On: api.OnThisHost, Do: m.handleOrder},
+		{Verb: api.VerbNotifyRemove, On: api.OnThisHost, Do: m.handleOrder},
 	}
 }
 
-// order returns no error with a secret, since viewers read errors in the audit log.
-func (m *Manager) order(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+// handleOrder returns no error with a secret, since viewers read errors in the audit log.
+func (m *Manager) handleOrder(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
 	d.Term = m.cluster.Term.Load()
 	m.fetchNews(ctx, m.members(), nil)
 	spec := cmp.Or(o.Notify, &api.NotifySpec{})
 	if o.Verb == api.VerbNotifyAdd {
-		return m.add(ctx, *spec, d)
+		return m.addTarget(ctx, *spec, d)
 	}
 	name := strings.TrimSpace(cmp.Or(o.To, spec.URL))
-	found, err := find(m.snapshot().recipients, name)
+	found, err := matchRecipients(m.snapshot().recipients, name)
 	if err != nil {
 		return m.answerNoTarget(o.Verb, name, d, err)
 	}
 	if o.Verb == api.VerbNotifyTest {
-		d.Tested = m.test(ctx, found)
+		d.Tested = m.sendTest(ctx, found)
 		return d, nil
 	}
 	if name == "" || len(found) > 1 {
 		return d, errors.New("name one notification target by its ID: `relevo notify list` shows the IDs")
 	}
-	d.Text, err = m.remove(ctx, found[0])
+	d.Text, err = m.removeTarget(ctx, found[0])
 	return d, err
 }
 
@@ -63,8 +63,8 @@ func (m *Manager) answerNoTarget(verb api.Verb, name string, d api.Done, notFoun
 	return d, nil
 }
 
-// find returns the targets with an ID, kind, host or URL; "" = all.
-func find(all []recipient, name string) ([]recipient, error) {
+// matchRecipients returns the targets with an ID, kind, host or URL; "" = all.
+func matchRecipients(all []recipient, name string) ([]recipient, error) {
 	if len(all) == 0 {
 		return nil, errors.New("the cluster has no notification target: `sudo relevo notify add URL` adds one")
 	}
@@ -83,7 +83,7 @@ func find(all []recipient, name string) ([]recipient, error) {
 	return found, nil
 }
 
-func (m *Manager) add(ctx context.Context, spec api.NotifySpec, d api.Done) (api.Done, error) {
+func (m *Manager) addTarget(ctx context.Context, spec api.NotifySpec, d api.Done) (api.Done, error) {
 	if !spec.Heartbeat && m.client.IsNtfy(ctx, spec.URL) {
 		spec.URL = target.AsNtfy(spec.URL)
 	}
@@ -113,11 +113,11 @@ func (m *Manager) add(ctx context.Context, spec api.NotifySpec, d api.Done) (api
 		return d, err
 	}
 	d.Text = fmt.Sprintf("Added the target %s %s.%s", r, where, ignored)
-	d.Tested = m.test(ctx, []recipient{r})
+	d.Tested = m.sendTest(ctx, []recipient{r})
 	return d, nil
 }
 
-func (m *Manager) remove(ctx context.Context, r recipient) (string, error) {
+func (m *Manager) removeTarget(ctx context.Context, r recipient) (string, error) {
 	var removals book
 	for _, id := range append([]string{r.id}, r.duplicates...) {
 		removals = append(removals, record{ID: id, Number: m.snapshot().book.nextNumber()})
@@ -147,21 +147,21 @@ func (m *Manager) commit(ctx context.Context, records book) (string, error) {
 	return "on all hosts", nil
 }
 
-// test sends from this host, once.
-func (m *Manager) test(ctx context.Context, recipients []recipient) []api.NotifyTarget {
+// sendTest sends from this host, once.
+func (m *Manager) sendTest(ctx context.Context, recipients []recipient) []api.NotifyTarget {
 	status, jobRuns := m.status.Attributed(ctx)
 	n := alert.Test(alert.Observation{Status: status, Job: jobRuns, At: m.cluster.Now().Local()}, m.snapshot().ledger)
 	results := make([]api.NotifyTarget, len(recipients))
 	var wg sync.WaitGroup
 	for i, r := range recipients {
-		results[i] = r.describe()
+		results[i] = r.toAPI()
 		wg.Go(func() {
 			why := ""
 			if err := m.client.Send(ctx, r.Target, n); err != nil {
 				results[i].Error = target.Explain(err)
 				why = "its last test from " + m.node + " failed (" + m.cluster.Now().Local().Format("2006-01-02 15:04") + "): " + err.Error()
 			}
-			m.update(func(s *state) { s.failedTests = with(s.failedTests, r.id, why) })
+			m.update(func(s *state) { s.failedTests = withEntry(s.failedTests, r.id, why) })
 		})
 	}
 	wg.Wait()
@@ -184,7 +184,7 @@ func (m *Manager) List(ctx context.Context) (list api.Notifications, err error) 
 }
 
 func (m *Manager) handleList(ctx context.Context, _ string, _ cluster.Empty) (api.Notifications, error) {
-	list := api.Notifications{Sender: alert.Elect(forDecision(m.members())), Targets: []api.NotifyTarget{}}
+	list := api.Notifications{Sender: alert.Elect(toAlertMembers(m.members())), Targets: []api.NotifyTarget{}}
 	failures := m.snapshot().failures
 	if list.Sender != "" && list.Sender != m.node {
 		resp, err := m.sync(ctx, list.Sender)
@@ -195,7 +195,7 @@ func (m *Manager) handleList(ctx context.Context, _ string, _ cluster.Empty) (ap
 	}
 	s := m.snapshot()
 	for _, r := range s.recipients {
-		t := r.describe()
+		t := r.toAPI()
 		t.Pending = len(s.ledger.Pending(r.id))
 		t.Error = sanitize.Line(cmp.Or(failures[r.id], s.failedTests[r.id]), sanitize.MaxText)
 		list.Targets = append(list.Targets, t)

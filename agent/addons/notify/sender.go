@@ -57,7 +57,7 @@ func (m *Manager) pollStatus(ctx context.Context) {
 			if workers[r.id] == nil {
 				wake := make(chan struct{}, 1)
 				workers[r.id] = wake
-				wg.Go(func() { m.serve(ctx, r.id, wake) })
+				wg.Go(func() { m.runTargetWorker(ctx, r.id, wake) })
 			} else if n != nil && r.Kind != target.Heartbeat {
 				wait.Wake(workers[r.id])
 			}
@@ -80,7 +80,7 @@ func (m *Manager) pollStatus(ctx context.Context) {
 // observe returns the notification that it has queued, if any, and the time until the next observation.
 func (m *Manager) observe(ctx context.Context) (n *api.Notification, interval time.Duration) {
 	status, jobRuns := m.status.Attributed(ctx)
-	o := alert.Observation{Status: status, Job: jobRuns, Members: forDecision(m.members()), Now: m.cluster.Clock(), At: m.cluster.Now().Local()}
+	o := alert.Observation{Status: status, Job: jobRuns, Members: toAlertMembers(m.members()), Now: m.cluster.Clock(), At: m.cluster.Now().Local()}
 	if status.Quorum.HaveQuorum && m.snapshot().ledger.NeedsHistory(status.Term) {
 		o.History, _ = m.status.History(ctx) // the next observation asks again
 	}
@@ -107,8 +107,8 @@ func (m *Manager) observe(ctx context.Context) (n *api.Notification, interval ti
 	return n, interval
 }
 
-// serve delivers to one target, in order, until the target is removed.
-func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
+// runTargetWorker delivers to one target, in order, until the target is removed.
+func (m *Manager) runTargetWorker(ctx context.Context, id string, wake <-chan struct{}) {
 	failures := 0
 	var heldSince time.Time // of the first message in the queue; zero = it is not held
 	for ctx.Err() == nil {
@@ -122,7 +122,7 @@ func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
 		switch pending := s.ledger.Pending(id); {
 		case r.Kind == target.Heartbeat:
 			err = m.deliver(ctx, r, api.Notification{}, failures, false)
-		case len(pending) > 0 && m.doubts(pending[0]):
+		case len(pending) > 0 && m.isInDoubt(pending[0]):
 			err = errHeld
 		case len(pending) > 0:
 			pause = 0
@@ -132,7 +132,7 @@ func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
 			if err == nil {
 				m.update(func(s *state) {
 					s.ledger = s.ledger.Delivered(m.node, id, pending[0].ID)
-					s.failedTests = with(s.failedTests, id, "")
+					s.failedTests = withEntry(s.failedTests, id, "")
 				})
 				m.updateSuccessor(ctx)
 			}
@@ -160,16 +160,16 @@ func (m *Manager) serve(ctx context.Context, id string, wake <-chan struct{}) {
 
 var errHeld = errors.New("the message may no longer be true")
 
-func (m *Manager) doubts(n api.Notification) bool {
+func (m *Manager) isInDoubt(n api.Notification) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.watcher.Doubts(n)
 }
 
-// outdated reports whether n must not leave now: the majority has a sender of its own, the ledger no longer has n as it
+// isOutdated reports whether n must not leave now: the majority has a sender of its own, the ledger no longer has n as it
 // is, or the hosts that it calls lost answer. A host that was cut off reaches its targets again before gossip finds the
 // others, and before it learns that they have removed it.
-func (m *Manager) outdated(ctx context.Context, r recipient, n api.Notification, mayHaveReturned bool) bool {
+func (m *Manager) isOutdated(ctx context.Context, r recipient, n api.Notification, mayHaveReturned bool) bool {
 	others := m.peers(func(p member) bool { return p.Eligible || p.Unheard })
 	answers := m.syncAll(ctx, others)
 	s := m.snapshot()
@@ -189,7 +189,7 @@ func (m *Manager) outdated(ctx context.Context, r recipient, n api.Notification,
 // updateSuccessor has the next sender fetch the ledger now. Gossip takes seconds, in which a power cut would
 // duplicate a message.
 func (m *Manager) updateSuccessor(ctx context.Context) {
-	others := slices.DeleteFunc(forDecision(m.members()), func(p alert.Member) bool { return p.Node == m.node })
+	others := slices.DeleteFunc(toAlertMembers(m.members()), func(p alert.Member) bool { return p.Node == m.node })
 	if next := alert.Elect(others); next != "" {
 		_, _ = m.sync(ctx, next) // gossip is the fallback
 	}
@@ -225,7 +225,7 @@ func (m *Manager) sendUnlessOutdated(ctx context.Context, r recipient, n api.Not
 	client := m.client
 	client.Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := m.client.Dial(ctx, network, addr)
-		if err == nil && m.outdated(ctx, r, n, mayHaveReturned) {
+		if err == nil && m.isOutdated(ctx, r, n, mayHaveReturned) {
 			held.Store(true)
 			conn.Close()
 			return nil, errHeld
@@ -233,7 +233,7 @@ func (m *Manager) sendUnlessOutdated(ctx context.Context, r recipient, n api.Not
 		return conn, err
 	}
 	err := client.Send(ctx, r.Target, n)
-	if held.Load() || err != nil && m.outdated(ctx, r, n, mayHaveReturned) { // another member must not relay it either
+	if held.Load() || err != nil && m.isOutdated(ctx, r, n, mayHaveReturned) { // another member must not relay it either
 		return errHeld
 	}
 	return err
@@ -246,11 +246,11 @@ func (m *Manager) setFailure(r recipient, why string) {
 	if why != "" && m.state.failures[r.id] == "" {
 		m.cluster.Log.Warn("cannot deliver to a notification target", "target", r.String(), "err", why)
 	}
-	m.state.failures = with(m.state.failures, r.id, why)
+	m.state.failures = withEntry(m.state.failures, r.id, why)
 }
 
-// with returns a changed copy, since snapshots share the map.
-func with(old map[string]string, key, value string) map[string]string {
+// withEntry returns a changed copy, since snapshots share the map.
+func withEntry(old map[string]string, key, value string) map[string]string {
 	changed := map[string]string{}
 	maps.Copy(changed, old)
 	changed[key] = value

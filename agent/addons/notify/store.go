@@ -21,14 +21,14 @@ const (
 	maxFile    = 4 << 20
 )
 
-// stored is the content of either file.
-type stored struct {
+// fileContent is the content of either file.
+type fileContent struct {
 	Cluster string       `json:"cluster"` // its ID: a host that joins another cluster takes nothing along
 	Book    book         `json:"targets,omitempty"`
 	Ledger  alert.Ledger `json:"ledger,omitzero"`
 }
 
-func (s stored) digest() string { return s.Book.digest() + versionDigest(s.Ledger.Version) }
+func (s fileContent) digest() string { return s.Book.digest() + versionDigest(s.Ledger.Version) }
 
 func versionDigest(v alert.Version) string {
 	if len(v) == 0 {
@@ -44,27 +44,27 @@ type file struct {
 	written string // the digest of its content
 }
 
-func (f *file) load() (stored, error) {
-	var s stored
+func (f *file) load() (fileContent, error) {
+	var s fileContent
 	text, err := durable.ReadBounded(f.path, maxFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		return stored{}, nil
+		return fileContent{}, nil
 	}
 	if err == nil {
 		err = json.Unmarshal(text, &s)
 	}
 	if err != nil {
-		return stored{}, fmt.Errorf("read %s: %w", f.path, err)
+		return fileContent{}, fmt.Errorf("read %s: %w", f.path, err)
 	}
 	if s.Cluster != f.cluster {
-		return stored{}, nil
+		return fileContent{}, nil
 	}
 	f.written = s.digest()
 	return s, nil
 }
 
 // save writes the content if it has changed. It gets the content under the lock, so that an older one never comes last.
-func (f *file) save(content func() stored) error {
+func (f *file) save(content func() fileContent) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := content()
@@ -84,7 +84,7 @@ func (f *file) save(content func() stored) error {
 }
 
 func (m *Manager) saveBook() error {
-	err := m.bookFile.save(func() stored { return stored{Book: m.snapshot().book} })
+	err := m.bookFile.save(func() fileContent { return fileContent{Book: m.snapshot().book} })
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.state.book) > 0 { // otherwise a damaged file is still there
@@ -93,13 +93,13 @@ func (m *Manager) saveBook() error {
 	return err
 }
 
-// persist saves changes beside the other work: a disk that hangs is one of the things to report.
-func (m *Manager) persist(ctx context.Context) {
+// saveOnChange saves changes beside the other work: a disk that hangs is one of the things to report.
+func (m *Manager) saveOnChange(ctx context.Context) {
 	pause := time.Second // gathers a message and its deliveries into one write
 	for running := true; running; {
 		running = wait.On(ctx, m.unsaved) && wait.For(ctx, pause)
 		pause = time.Second
-		err := errors.Join(m.saveBook(), m.ledgerFile.save(func() stored { return stored{Ledger: m.snapshot().ledger} }))
+		err := errors.Join(m.saveBook(), m.ledgerFile.save(func() fileContent { return fileContent{Ledger: m.snapshot().ledger} }))
 		if err != nil {
 			m.cluster.WarnOnce("cannot store the state of notifications", err)
 			pause = time.Minute

@@ -15,7 +15,7 @@ func StoredURLs(dataDir string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	var content stored
+	var content fileContent
 	if err := json.Unmarshal(text, &content); err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}

@@ -59,13 +59,15 @@ type analysis struct {
 	movedFrom map[string]string // the former host of each service that lacks its last writes
 }
 
-// family returns a problem's code without its case.
-func family(p api.Problem) api.Code {
+// codeFamily returns a problem's code without its case.
+func codeFamily(p api.Problem) api.Code {
 	code, _, _ := strings.Cut(string(p.Code), ".")
 	return api.Code(code)
 }
 
-func isOneOf(p api.Problem, families ...api.Code) bool { return slices.Contains(families, family(p)) }
+func isOneOf(p api.Problem, families ...api.Code) bool {
+	return slices.Contains(families, codeFamily(p))
+}
 
 func hostsOf(p api.Problem) []string {
 	return strings.Fields(strings.ReplaceAll(cmp.Or(p.Host, p.Values.Node), ",", " "))
@@ -81,7 +83,9 @@ func isIsolation(p api.Problem) bool {
 	return p.Code == api.CodeNoQuorum || p.Code == api.CodeNoQuorumAlone || p.Code == api.CodeNoNetwork
 }
 
-func (o Observation) isolated() bool { return slices.ContainsFunc(o.Status.Problems, isIsolation) }
+func (o Observation) isSenderIsolated() bool {
+	return slices.ContainsFunc(o.Status.Problems, isIsolation)
+}
 
 // namesAbsentHosts reports whether the hosts of a problem are unreachable.
 func namesAbsentHosts(p api.Problem) bool {
@@ -138,7 +142,7 @@ func keyOf(p api.Problem) string {
 		// A host can have several of these, which differ only in their text. Its figures may change.
 		identity += strings.Join(strings.FieldsFunc(p.What, func(r rune) bool { return !unicode.IsLetter(r) }), "")
 	}
-	return fmt.Sprintf("%.40s/%08x", family(p), crc32.ChecksumIEEE([]byte(identity)))
+	return fmt.Sprintf("%.40s/%08x", codeFamily(p), crc32.ChecksumIEEE([]byte(identity)))
 }
 
 func targetKey(id string) string { return fmt.Sprintf("target/%.40s", id) }
@@ -301,8 +305,8 @@ func (a analysis) holdOf(p api.Problem) time.Duration {
 	return longest
 }
 
-// hides reports whether a reported cause may persist although the observation lacks it.
-func (a analysis) hides(e Entry) bool {
+// mayHide reports whether a reported cause may persist although the observation lacks it.
+func (a analysis) mayHide(e Entry) bool {
 	p := e.Problem
 	switch {
 	case slices.ContainsFunc(a.Status.Problems, func(other api.Problem) bool { return other.Code == api.CodePoweringOff }):
@@ -312,14 +316,14 @@ func (a analysis) hides(e Entry) bool {
 	case strings.HasPrefix(e.Key, hostPrefix):
 		return a.member(p.Values.Node).Lost
 	case p.LeadsIncident():
-		return a.hidesIncident(p)
+		return a.mayHideIncident(p)
 	case p.Code == api.CodeVolumeBackup && !a.knowsWorkloads():
 		return true
 	case p.Code == api.CodeNotifyFailed: // a new sender has to try it first
 		return slices.Contains(a.Untried, p.Values.Name)
 	case a.listed[keyOf(p)]: // an older release may have stored it under another key
 		return true
-	case a.Job && isHalfDone(p), a.listed[e.Key], a.causeOf(p) != nil, a.masked(p):
+	case a.Job && isHalfDone(p), a.listed[e.Key], a.causeOf(p) != nil, a.isMaskedByWorse(p):
 		return true
 	}
 	return slices.ContainsFunc(hostsOf(p), func(node string) bool {

@@ -20,10 +20,10 @@ func isFailover(c api.Change) bool {
 	return c.Previous != "" && c.Previous != c.Holder && (c.Automatic || !c.FailedAt.IsZero() || c.By != "")
 }
 
-// unreported returns the failovers that are news, oldest first, and the term that the ledger has once they are sent.
+// unreportedFailovers returns the failovers that are news, oldest first, and the term that the ledger has once they are sent.
 // A failover is over in seconds and may leave no problem behind, so it is read from the history. It waits until the new
 // master serves, since only then its duration and its loss are known.
-func (a analysis) unreported() (failovers []api.Change, term uint64) {
+func (a analysis) unreportedFailovers() (failovers []api.Change, term uint64) {
 	s := a.Status
 	switch {
 	case !s.Quorum.HaveQuorum:

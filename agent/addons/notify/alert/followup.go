@@ -102,7 +102,7 @@ func (w *Watcher) awaitsOtherServices(a analysis, c change) bool {
 	if c.state != api.AlertEnded && a.Now-w.tracks[c.key].since >= calmTime {
 		return false
 	}
-	kind := string(family(c.problems[0])) + "/"
+	kind := string(codeFamily(c.problems[0])) + "/"
 	var hasOthers, isChanging bool
 	for key, t := range w.tracks {
 		if host, isDown := strings.CutPrefix(key, downPrefix); isDown && t.open && w.areReturning(a, host) {

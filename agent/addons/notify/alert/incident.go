@@ -28,8 +28,8 @@ func (o Observation) knowsWorkloads() bool {
 	return o.Status.Workloads != nil && o.Status.Workloads.Unknown == ""
 }
 
-// recovering reports whether a master or a service is on its way back, so that a message would be outdated in a moment.
-func (a analysis) recovering() bool {
+// isRecovering reports whether a master or a service is on its way back, so that a message would be outdated in a moment.
+func (a analysis) isRecovering() bool {
 	if outage := a.causes[outageKey]; outage != nil {
 		return !slices.ContainsFunc(outage.problems, func(p api.Problem) bool { return !p.Code.Passes() && p.Case != api.CaseUndecided && isOutage(p) })
 	}
@@ -44,7 +44,7 @@ func (a analysis) recovering() bool {
 // awaitsRecovery reports whether news is held back. pending means that there is some.
 func (w *Watcher) awaitsRecovery(a analysis, pending bool) bool {
 	w.unsettled = max(0, w.unsettled-1)
-	if a.recovering() {
+	if a.isRecovering() {
 		w.unsettled = settleObservations
 	}
 	if !pending {
@@ -66,8 +66,8 @@ func (a analysis) incidentOf(p api.Problem) *cause {
 	return a.causes[downPrefix+p.Incident]
 }
 
-// hidesIncident reports whether the leading problem of an incident may persist although the observation lacks it.
-func (a analysis) hidesIncident(p api.Problem) bool {
+// mayHideIncident reports whether the leading problem of an incident may persist although the observation lacks it.
+func (a analysis) mayHideIncident(p api.Problem) bool {
 	if !a.knowsWorkloads() {
 		return true
 	}
@@ -85,13 +85,13 @@ func (a analysis) disproves(p api.Problem) bool {
 	return isOneOf(p, api.CodeAppDown, api.CodeAppWaits) && a.knowsWorkloads() && s.Total > 0 && s.Running == s.Total
 }
 
-// masked reports whether a problem of an application may persist behind another: a status has only the worst of each.
-func (a analysis) masked(p api.Problem) bool {
+// isMaskedByWorse reports whether a problem of an application may persist behind another: a status has only the worst of each.
+func (a analysis) isMaskedByWorse(p api.Problem) bool {
 	if p.Code == api.CodeAppFailover && a.Status.Workloads != nil {
 		return !a.knowsWorkloads() || slices.Contains(a.Status.Workloads.NoFailover, p.Values.Name)
 	}
 	worstFirst := []api.Code{api.CodeAppStuck, api.CodeAppWaits, api.CodeAppData, api.CodeAppDown, api.CodeAppCopy, api.CodeAppFailover}
-	worse := worstFirst[:max(0, slices.Index(worstFirst, family(p)))]
+	worse := worstFirst[:max(0, slices.Index(worstFirst, codeFamily(p)))]
 	return slices.ContainsFunc(a.Status.Problems, func(other api.Problem) bool {
 		return other.Values.Name == p.Values.Name && other.Case != api.CaseAside && isOneOf(other, worse...)
 	})

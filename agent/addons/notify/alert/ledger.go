@@ -101,7 +101,7 @@ func (l Ledger) record(o Observation, changes []change, failovers []api.Change, 
 		if c.state == api.AlertEnded {
 			continue
 		}
-		p := clean(c.problems[0])
+		p := sanitized(c.problems[0])
 		p.Why, p.Do = "", ""
 		l.Open = append(l.Open, Entry{Key: c.key, Problem: p, Flapping: c.state == api.AlertFlapping, Told: o.At, Linked: linked, Sender: sender, Number: number})
 	}
@@ -120,10 +120,10 @@ func (l Ledger) record(o Observation, changes []change, failovers []api.Change, 
 	if len(targets) > 0 {
 		l.Queue = append(slices.Clip(l.Queue), Queued{Notification: n, Targets: targets, Number: number, Changes: failovers})
 	}
-	return l.bounded(), &n
+	return l.truncated(), &n
 }
 
-func (l Ledger) bounded() Ledger {
+func (l Ledger) truncated() Ledger {
 	l.Open = l.Open[:min(len(l.Open), maxOpen)]
 	l.Queue = l.Queue[max(0, len(l.Queue)-maxQueued):]
 	return l
@@ -163,7 +163,7 @@ func (l Ledger) Cleared(sender string) Ledger { return Ledger{Version: l.Version
 // Follow returns other if it continues l. A member that is not the sender keeps a fork until the sender has merged it.
 func (l Ledger) Follow(other Ledger) Ledger {
 	if other.Version.Covers(l.Version) {
-		return other.bounded()
+		return other.truncated()
 	}
 	return l
 }
@@ -198,5 +198,5 @@ func (w *Watcher) Merge(sender string, l, other Ledger) Ledger {
 		both[node] = max(both[node], n)
 	}
 	l.Version = both.next(sender)
-	return l.bounded()
+	return l.truncated()
 }

@@ -27,8 +27,8 @@ var (
 	prefixes   = map[api.AlertState]string{api.AlertFlapping: "Flapping: ", api.AlertEnded: "Resolved: "}
 )
 
-// clean bounds the texts of a problem and makes one line of each: they may quote anybody on the network.
-func clean(p api.Problem) api.Problem {
+// sanitized bounds the texts of a problem and makes one line of each: they may quote anybody on the network.
+func sanitized(p api.Problem) api.Problem {
 	for _, text := range []*string{&p.What, &p.Why} {
 		*text = sanitize.Line(sanitize.Text(*text, 400), 400)
 	}
@@ -39,8 +39,8 @@ func clean(p api.Problem) api.Problem {
 	return p
 }
 
-// rank returns the index in severities of the worst problem. The effects of a planned shutdown are no alarm either.
-func (c change) rank() int {
+// severityIndex returns the index in severities of the worst problem. The effects of a planned shutdown are no alarm either.
+func (c change) severityIndex() int {
 	rank := len(severities) - 1
 	if c.state == api.AlertEnded || c.problems[0].Severity == api.Info {
 		return rank
@@ -64,17 +64,17 @@ func (c change) isOpen() bool { return c.state != api.AlertEnded }
 // are left to the status, and to the JSON.
 func compose(o Observation, changes []change, failovers []api.Change, open []Entry) api.Notification {
 	slices.SortStableFunc(changes, func(a, b change) int {
-		return cmp.Or(a.rank()-b.rank(), slices.Index(states, a.state)-slices.Index(states, b.state), cmp.Compare(a.problems[0].Severity, b.problems[0].Severity))
+		return cmp.Or(a.severityIndex()-b.severityIndex(), slices.Index(states, a.state)-slices.Index(states, b.state), cmp.Compare(a.problems[0].Severity, b.problems[0].Severity))
 	})
 	n := api.Notification{Open: len(open), State: api.AlertFailover, Severity: api.Warning, Problems: alertsOf(changes)}
 	if len(changes) > 0 {
-		n.State, n.Severity = changes[0].state, severities[changes[0].rank()]
+		n.State, n.Severity = changes[0].state, severities[changes[0].severityIndex()]
 	}
 	for _, c := range failovers {
 		n.Failovers = append(n.Failovers, reportOf(c, o.Status))
 	}
 	n.Reminder = len(failovers) == 0 && !slices.ContainsFunc(changes, func(c change) bool { return !c.repeats })
-	d := newDraft(o.Status, folded(changes), n.Failovers)
+	d := newDraft(o.Status, foldServices(changes), n.Failovers)
 	switch {
 	case n.Reminder:
 		d.title = "Still: " + d.title
@@ -91,7 +91,7 @@ func alertsOf(changes []change) []api.Alert {
 	alerts, size := []api.Alert{}, 0
 	for _, c := range changes {
 		for _, p := range c.problems[:min(len(c.problems), maxEffects+1)] {
-			p = clean(p)
+			p = sanitized(p)
 			encoded, _ := sanitize.JSON(p) // strings always encode
 			size += len(encoded)
 			if size <= maxJSON && len(alerts) < maxAlerts {
@@ -102,8 +102,8 @@ func alertsOf(changes []change) []api.Alert {
 	return alerts
 }
 
-// folded keeps only the first of a change that many services have.
-func folded(changes []change) (out []change) {
+// foldServices keeps only the first of a change that many services have.
+func foldServices(changes []change) (out []change) {
 	for _, c := range changes {
 		p := c.problems[0]
 		same := func(other change) bool {
@@ -114,7 +114,7 @@ func folded(changes []change) (out []change) {
 		if first < 0 || len(all) < maxNamed {
 			out = append(out, c)
 		} else {
-			out[first].likewise = append(out[first].likewise, api.AppTitle(clean(p).Values.Name))
+			out[first].similarServices = append(out[first].similarServices, api.AppTitle(sanitized(p).Values.Name))
 		}
 	}
 	return out
@@ -186,14 +186,14 @@ func (d draft) lines(o Observation, open []Entry) (lines []string) {
 		}
 	}
 	if d.lead != nil {
-		lines = append(lines, "Do: "+cmp.Or(d.lead.worded(s).Do, seeStatus))
+		lines = append(lines, "Do: "+cmp.Or(d.lead.ownerProblem(s).Do, seeStatus))
 	}
 	if page := o.rescuePage(); page != "" { // early, since some services cut a message short
 		lines = append(lines, "If the missing hosts cannot be brought back, "+sanitize.Line(s.Rescue.Node, 64)+" can go on without them: "+page)
 	}
 	if d.lead != nil {
-		addIfBrief("Why: ", d.lead.worded(s).Why)
-		if p := clean(d.lead.problems[0]); p.Code == api.CodeWorkloadsDown && !strings.Contains(p.What, p.Values.Name) {
+		addIfBrief("Why: ", d.lead.ownerProblem(s).Why)
+		if p := sanitized(d.lead.problems[0]); p.Code == api.CodeWorkloadsDown && !strings.Contains(p.What, p.Values.Name) {
 			lines = append(lines, "Services: "+p.Values.Name)
 		}
 	}
@@ -208,7 +208,7 @@ func (d draft) lines(o Observation, open []Entry) (lines []string) {
 	for i, c := range d.rest {
 		lines = append(lines, cmp.Or(prefixes[c.state], "Also: ")+c.summary(s))
 		if i < maxNamed && c.isOpen() && !strings.HasPrefix(c.key, hostPrefix) {
-			addIfBrief("Do: ", c.worded(s).Do)
+			addIfBrief("Do: ", c.ownerProblem(s).Do)
 		}
 	}
 	lines = append(lines, failoverFacts(d.failovers, d.titled, s)...)
@@ -230,7 +230,7 @@ func Test(o Observation, l Ledger) api.Notification {
 	lines := []string{"relevo reports here each failover, and when a problem begins and ends."}
 	for _, p := range leadingProblems(o.Status) {
 		if !o.Job || !isHalfDone(p) {
-			lines = append(lines, "At present: "+forOwner(p, o.Status).What)
+			lines = append(lines, "At present: "+rewordForOwner(p, o.Status).What)
 		}
 	}
 	n := api.Notification{ID: fmt.Sprintf("%s-test-%d", o.Status.Node, o.At.UnixNano()), State: api.AlertTest, Severity: api.Info, Open: len(l.Open), Problems: []api.Alert{}}

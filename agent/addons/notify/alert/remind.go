@@ -28,7 +28,7 @@ func (w *Watcher) reminders(a analysis, changes []change) (reminders []change) {
 			continue
 		}
 		c := change{key: e.Key, state: api.AlertBegan, problems: now.problems, members: a.Members, due: true, repeats: true}
-		if severities[c.rank()] != api.Critical {
+		if severities[c.severityIndex()] != api.Critical {
 			continue
 		}
 		reminders = append(reminders, c)

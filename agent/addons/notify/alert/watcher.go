@@ -37,26 +37,26 @@ type Watcher struct {
 
 // track is the recent history of one cause.
 type track struct {
-	present  bool
-	open     bool          // the ledger had it in the previous observation
-	since    time.Duration // when present last changed
-	hold     time.Duration // in the previous observation
-	progress float64       // the part of its hold that has passed; the hold can change meanwhile
-	firm     bool          // the last two observations had it, without an excuse
-	counted  bool          // episodes includes the present one
-	episodes int
+	present     bool
+	open        bool          // the ledger had it in the previous observation
+	since       time.Duration // when present last changed
+	hold        time.Duration // in the previous observation
+	progress    float64       // the part of its hold that has passed; the hold can change meanwhile
+	isConfirmed bool          // the last two observations had it, without an excuse
+	counted     bool          // episodes includes the present one
+	episodes    int
 }
 
 // change is news about one cause.
 type change struct {
-	key      string
-	state    api.AlertState
-	problems []api.Problem
-	due      bool // false = it only joins a message that is sent anyway
-	repeats  bool // the owner has been told before
-	episodes int  // of a cause that flapped
-	members  []Member
-	likewise []string // the other services that it stands for in a text
+	key             string
+	state           api.AlertState
+	problems        []api.Problem
+	due             bool // false = it only joins a message that is sent anyway
+	repeats         bool // the owner has been told before
+	episodes        int  // of a cause that flapped
+	members         []Member
+	similarServices []string // the other services that it stands for in a text
 }
 
 // Interval returns the time until the next observation.
@@ -86,7 +86,7 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 	for _, key := range slices.Sorted(maps.Keys(w.tracks)) {
 		t := w.tracks[key]
 		entry, open := l.find(key)
-		c := t.judge(entry, open, a.causes[key], o.Now)
+		c := t.news(entry, open, a.causes[key], o.Now)
 		c.key, c.members = key, o.Members
 		if !open && c.state != "" {
 			room--
@@ -104,7 +104,7 @@ func (w *Watcher) Observe(l Ledger, o Observation, targets []string) (Ledger, *a
 	}
 	reminders := w.reminders(a, changes)
 	changes, pending = append(changes, reminders...), pending || len(reminders) > 0
-	failovers, term := a.unreported()
+	failovers, term := a.unreportedFailovers()
 	if len(failovers) == 0 {
 		w.failoverSince = 0
 		if term != l.Term {
@@ -140,7 +140,7 @@ func (w *Watcher) advance(a analysis) {
 		w.servesSince = a.Now
 	}
 	newMaster := a.Now-w.servesSince < StartupTime
-	if a.isolated() {
+	if a.isSenderIsolated() {
 		w.isolatedUntil = a.Now + RejoinTime
 	}
 	if w.tracks == nil {
@@ -158,7 +158,7 @@ func (w *Watcher) advance(a analysis) {
 	for key, t := range w.tracks {
 		entry, open := a.ledger.find(key)
 		c := a.causes[key]
-		present := c != nil || open && (a.hides(entry) || newMaster && foundByMaster(entry.Problem) && !a.disproves(entry.Problem))
+		present := c != nil || open && (a.mayHide(entry) || newMaster && foundByMaster(entry.Problem) && !a.disproves(entry.Problem))
 		if a.Now-t.since >= calmTime && !entry.Flapping {
 			t.episodes = 0
 		}
@@ -175,7 +175,7 @@ func (w *Watcher) advance(a analysis) {
 		}
 		t.open = open
 		if c != nil {
-			t.age(w.holdAfterIncident(c, a.Now), elapsed, !w.Connected())
+			t.advanceHold(w.holdAfterIncident(c, a.Now), elapsed, !w.Connected())
 		}
 		if !present && !open && t.episodes == 0 {
 			delete(w.tracks, key)
@@ -183,21 +183,21 @@ func (w *Watcher) advance(a analysis) {
 	}
 }
 
-func (t *track) age(newHold, elapsed time.Duration, isolated bool) {
+func (t *track) advanceHold(newHold, elapsed time.Duration, isolated bool) {
 	if t.hold != 0 {
 		t.progress += elapsed.Seconds() / max(t.hold, newHold).Seconds()
 	}
-	t.firm = t.hold == hold && newHold == hold
+	t.isConfirmed = t.hold == hold && newHold == hold
 	t.hold = newHold
 	// The sender's own loose cable must not make all other hosts flap.
-	if (t.firm && !isolated || t.progress >= 1) && !t.counted {
+	if (t.isConfirmed && !isolated || t.progress >= 1) && !t.counted {
 		t.counted = true
 		t.episodes++
 	}
 }
 
-// judge returns the news about a cause; it has no state if there is none. c is nil if the observation lacks the cause.
-func (t *track) judge(e Entry, open bool, c *cause, now time.Duration) change {
+// news returns the news about a cause; it has no state if there is none. c is nil if the observation lacks the cause.
+func (t *track) news(e Entry, open bool, c *cause, now time.Duration) change {
 	stable := now - t.since
 	switch {
 	case e.Flapping && stable < calmTime:
@@ -210,9 +210,9 @@ func (t *track) judge(e Entry, open bool, c *cause, now time.Duration) change {
 		return change{state: api.AlertBegan, problems: c.problems, due: true, episodes: t.episodes}
 	case t.episodes >= flapEpisodes:
 		return change{state: api.AlertFlapping, problems: c.problems, due: true}
-	case open && (t.firm && hasGrown(e.Problem, c.problems[0]) || e.Withdrawn && t.progress >= 1):
+	case open && (t.isConfirmed && hasGrown(e.Problem, c.problems[0]) || e.Withdrawn && t.progress >= 1):
 		return change{state: api.AlertBegan, problems: c.problems, due: true}
-	case !open && (t.firm || t.progress >= 1):
+	case !open && (t.isConfirmed || t.progress >= 1):
 		return change{state: api.AlertBegan, problems: c.problems, due: t.progress >= 1}
 	}
 	return change{}

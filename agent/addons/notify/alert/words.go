@@ -19,9 +19,9 @@ func isDown(s api.Status) bool { return !serves(s) && slices.ContainsFunc(s.Prob
 
 func cannotFailOver(s api.Status) bool { return !s.Failover.Possible && !s.Failover.Manual }
 
-// effect tells what the owner has of Kubernetes; "" = the cluster has none. It claims no more than the sender can know.
+// kubernetesState tells what the owner has of Kubernetes; "" = the cluster has none. It claims no more than the sender can know.
 // down means that the text calls Kubernetes down.
-func effect(s api.Status, members []Member) (text string, down bool) {
+func kubernetesState(s api.Status, members []Member) (text string, down bool) {
 	m := s.Master
 	switch {
 	case s.ServicesOnly, s.Term == 0 && (s.Quorum.HaveQuorum || !slices.ContainsFunc(members, func(m Member) bool { return m.Candidate })):
@@ -42,8 +42,8 @@ func effect(s api.Status, members []Member) (text string, down bool) {
 	return "Kubernetes runs", false
 }
 
-// subject returns the host that a problem calls "this host".
-func subject(p api.Problem, sender string) string {
+// hostMeant returns the host that a problem calls "this host".
+func hostMeant(p api.Problem, sender string) string {
 	if isOneOf(p, api.CodeCondition, api.CodeObstacle, api.CodeBoardSetup, api.CodeStandbyUnready, api.CodeStandbyBehind,
 		api.CodeRehearsalFailed, api.CodeMasterUnfit, api.CodeAPIDown) {
 		return cmp.Or(p.Host, p.Values.Node, sender)
@@ -73,10 +73,10 @@ func beforeJargon(text string) string {
 	return text
 }
 
-// forOwner rewords a problem for a reader who is at no host. Last resorts are left to the status.
-func forOwner(p api.Problem, s api.Status) api.Problem {
-	p = clean(p)
-	name := subject(p, s.Node)
+// rewordForOwner rewords a problem for a reader who is at no host. Last resorts are left to the status.
+func rewordForOwner(p api.Problem, s api.Status) api.Problem {
+	p = sanitized(p)
+	name := hostMeant(p, s.Node)
 	byName := strings.NewReplacer("this host", name, "This host", name, "nobody here knows", name+" cannot tell", "` here", "` on "+name, "then here:", "then on "+name+":")
 	p.What, p.Why, p.Do = byName.Replace(p.What), byName.Replace(p.Why), byName.Replace(p.Do)
 	switch hosts := hostsOf(p); {
@@ -114,12 +114,12 @@ func joinHosts(hosts []string) string {
 	return api.SomeOf(hosts)
 }
 
-// worded returns the problem that tells the owner most about a cause. That there is no master tells less than why.
-func (c change) worded(s api.Status) api.Problem {
+// ownerProblem returns the problem that tells the owner most about a cause. That there is no master tells less than why.
+func (c change) ownerProblem(s api.Status) api.Problem {
 	if i := slices.IndexFunc(c.problems, func(p api.Problem) bool { return isOneOf(p, api.CodeDataOutdated) }); i > 0 && c.problems[0].Code == api.CodeNoMaster {
-		return forOwner(c.problems[i], s)
+		return rewordForOwner(c.problems[i], s)
 	}
-	return forOwner(c.problems[0], s)
+	return rewordForOwner(c.problems[0], s)
 }
 
 // summary is the first line about a cause.
@@ -128,9 +128,9 @@ func (c change) summary(s api.Status) string {
 	node, ofHost := strings.CutPrefix(c.key, hostPrefix)
 	switch {
 	case c.state != api.AlertEnded && p.Code == api.CodeWorkloadsMoved && len(c.problems)-1 > maxNamed: // Each has an effect.
-		return fmt.Sprintf("the last writes on %s are missing in %d services", clean(p).Values.Node, len(c.problems)-1)
+		return fmt.Sprintf("the last writes on %s are missing in %d services", sanitized(p).Values.Node, len(c.problems)-1)
 	case c.state != api.AlertEnded && ofHost && slices.ContainsFunc(c.members, func(m Member) bool { return m.Node == node && (m.Reboots || m.Stopping) }):
-		return clean(p).What // [analysis.addAbsent] has worded it for the owner.
+		return sanitized(p).What // [analysis.addAbsent] has worded it for the owner.
 	case c.state != api.AlertEnded:
 	case p.Code == api.CodeWorkloadsDown && s.Workloads != nil && s.Workloads.Running == s.Workloads.Total:
 		return "all services run again"
@@ -145,16 +145,16 @@ func (c change) summary(s api.Status) string {
 	case c.key == outageKey && serves(s):
 		return "Kubernetes runs again, on " + s.Master.Node
 	}
-	if len(c.likewise) > 0 {
-		return c.worded(s).What + "; similarly " + api.SomeOf(c.likewise)
+	if len(c.similarServices) > 0 {
+		return c.ownerProblem(s).What + "; similarly " + api.SomeOf(c.similarServices)
 	}
-	return c.worded(s).What
+	return c.ownerProblem(s).What
 }
 
 // headline adds the effect to a cause that concerns the whole cluster. down means that it calls Kubernetes down.
 func (c change) headline(s api.Status) (title string, down bool) {
 	ofCluster := c.key == outageKey || strings.HasPrefix(c.key, hostPrefix) || strings.HasPrefix(c.key, standbyPrefix) || strings.HasPrefix(c.key, diskPrefix)
-	e, down := effect(s, c.members)
+	e, down := kubernetesState(s, c.members)
 	switch {
 	case e == "" || !ofCluster:
 	case c.state == api.AlertBegan && c.problems[0].Severity != api.Info && strings.HasPrefix(e, "Kubernetes runs"):

@@ -18,11 +18,10 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// security tells how the connection to a mail server is encrypted.
-type security int
+type mailSecurity int
 
 const (
-	offeredSTARTTLS security = iota
+	offeredSTARTTLS mailSecurity = iota
 	requiredSTARTTLS
 	implicitTLS
 	noTLS
@@ -60,7 +59,7 @@ func (c Client) sendMail(ctx context.Context, t Target, n api.Notification) erro
 	if err != nil {
 		return err
 	}
-	if _, err := w.Write(t.mail(n)); err != nil {
+	if _, err := w.Write(t.formatMail(n)); err != nil {
 		return err
 	}
 	if err := w.Close(); err != nil {
@@ -93,7 +92,7 @@ func (c Client) openSession(conn net.Conn, t Target, ownName string) (*smtp.Clie
 			return nil, err
 		}
 	case t.security == requiredSTARTTLS:
-		return nil, &failure{reason: "the mail server offers no STARTTLS, and a password is never sent without TLS: try port 587 or 465"}
+		return nil, &safeError{reason: "the mail server offers no STARTTLS, and a password is never sent without TLS: try port 587 or 465"}
 	}
 	if t.user == "" {
 		return session, nil
@@ -115,14 +114,14 @@ func (a *loginAuth) Next(_ []byte, more bool) ([]byte, error) {
 		return nil, nil
 	}
 	if len(a.responses) == 0 {
-		return nil, &failure{reason: "the mail server asks for more than a user and a password"}
+		return nil, &safeError{reason: "the mail server asks for more than a user and a password"}
 	}
 	next := a.responses[0]
 	a.responses = a.responses[1:]
 	return []byte(next), nil
 }
 
-func (t Target) mail(n api.Notification) []byte {
+func (t Target) formatMail(n api.Notification) []byte {
 	var b bytes.Buffer
 	// A mail reader would decode an encoded word in foreign text.
 	subject := strings.ReplaceAll(sanitize.Line(n.Title, 250), "=?", "= ?")

@@ -69,7 +69,7 @@ func (o *options) dropFields() {
 	var kept []string
 	for _, pair := range o.pairs {
 		isField := matches(`^[$:]`, unescape(pair))
-		o.ignore(isField, "the extra JSON fields")
+		o.noteIgnored(isField, "the extra JSON fields")
 		if !isField {
 			kept = append(kept, strings.TrimPrefix(pair, "-"))
 		}
@@ -87,11 +87,11 @@ func (o *options) takePriority(lowest, highest int, names ...string) string {
 	if err == nil && n >= lowest && n <= highest {
 		return strconv.Itoa(n)
 	}
-	o.ignore(text != "", "the option priority")
+	o.noteIgnored(text != "", "the option priority")
 	return ""
 }
 
-func (o *options) ignore(present bool, part string) {
+func (o *options) noteIgnored(present bool, part string) {
 	if present {
 		o.unused = append(o.unused, part)
 	}

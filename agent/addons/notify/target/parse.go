@@ -52,7 +52,7 @@ type Target struct {
 	token          string // that goes into the body
 	priority       string // a number; "" = by severity
 	extra, header  string // further fields of the body, and headers, encoded as a query
-	security       security
+	security       mailSecurity
 }
 
 // String describes the target without its secrets.
@@ -80,19 +80,19 @@ func Ignored(text string, heartbeat bool) []string {
 
 // AsNtfy returns the URL that makes an ntfy target of a topic's web address.
 func AsNtfy(text string) string {
-	if text = trim(text); !strings.Contains(text, "://") {
+	if text = trimURL(text); !strings.Contains(text, "://") {
 		return "ntfy://" + text
 	}
 	return "ntfy+" + text
 }
 
-func trim(text string) string { return strings.Trim(text, " \t\r\n\u00a0\ufeff\"'`<>“”‘’") }
+func trimURL(text string) string { return strings.Trim(text, " \t\r\n\u00a0\ufeff\"'`<>“”‘’") }
 
 func parse(text string, heartbeat bool, o *options) (Target, error) {
 	if len(text) > MaxURL {
 		return Target{}, fmt.Errorf("the URL has %d bytes, and the limit is %d", len(text), MaxURL)
 	}
-	text = trim(text)
+	text = trimURL(text)
 	if strings.ContainsFunc(text, sanitize.Unprintable) {
 		return Target{}, errors.New("the URL contains a line break or an invisible character: paste it as one line")
 	}
@@ -138,7 +138,7 @@ func parseURL(scheme, rest string, o *options) (*url.URL, error) {
 		return nil, errors.New("the URL's port is invalid: use 1 to 65535")
 	}
 	o.host, u.Host = u.Host, strings.ToLower(u.Host)
-	o.ignore(u.Fragment != "", "the text after #")
+	o.noteIgnored(u.Fragment != "", "the text after #")
 	o.add(u.RawQuery)
 	u.Fragment = ""
 	return u, nil
@@ -167,7 +167,7 @@ func parseHTTP(scheme, rest string, heartbeat bool, o *options) (Target, error) 
 		return asNtfy(t, u, o)
 	case u.Host == telegramHost, matches(`^/bot\d+:`, u.Path):
 		token, _, _ := strings.Cut(strings.TrimPrefix(u.Path, "/"), "/")
-		o.ignore(t.user+t.password != "", "the login")
+		o.noteIgnored(t.user+t.password != "", "the login")
 		return newTelegram(scheme, u.Host, token, "", o)
 	case u.Host == "t.me":
 		return Target{}, errors.New("a t.me link cannot receive messages: use " + telegramForm)
@@ -195,7 +195,7 @@ func asNtfy(t Target, u *url.URL, o *options) (Target, error) {
 		return Target{}, errors.New("the ntfy URL needs a server and a topic of at most 64 letters, digits, - and _: use " + ntfyForm +
 			", or ntfy://" + ntfyCloud + "/TOPIC for the public server")
 	}
-	endpoint := url.URL{Scheme: transport(u.Scheme, o), Host: t.Host, Path: base}
+	endpoint := url.URL{Scheme: httpScheme(u.Scheme, o), Host: t.Host, Path: base}
 	if auth := o.take("auth"); !matches(`(?i)^(|token|basic)$`, auth) { // Apprise names the kind of login here
 		endpoint.RawQuery = "auth=" + url.QueryEscape(auth)
 	}
@@ -206,7 +206,7 @@ func asNtfy(t Target, u *url.URL, o *options) (Target, error) {
 	t.endpoint = endpoint.String()
 	t.to = topic
 	t.priority = o.takePriority(1, 5, "min", "low", "default", "high", "max")
-	t.extra = fields("tags", o.take("tags"), "click", o.take("click"), "icon", o.take("icon", "avatar_url"), "email", o.take("email"))
+	t.extra = encodeFields("tags", o.take("tags"), "click", o.take("click"), "icon", o.take("icon", "avatar_url"), "email", o.take("email"))
 	return t, nil
 }
 
@@ -277,7 +277,7 @@ func parseMail(scheme, rest string, o *options) (Target, error) {
 			return Target{}, errors.New("the mail URL has an invalid server in smtp=: write only its name")
 		}
 	} else {
-		o.ignore(strings.Trim(u.Path, "/") != "", "the path")
+		o.noteIgnored(strings.Trim(u.Path, "/") != "", "the path")
 	}
 	port := "25"
 	off, required := o.isOff("starttls", "usestarttls"), o.isOn("requirestarttls")

@@ -31,14 +31,14 @@ type Client struct {
 	Roots *Roots
 }
 
-// failure is an error whose text is safe to log. Its detail comes from the server, which may repeat a secret.
-type failure struct{ reason, detail string }
+// safeError is an error whose text is safe to log. Its detail comes from the server, which may repeat a secret.
+type safeError struct{ reason, detail string }
 
-func (f *failure) Error() string { return f.reason }
+func (f *safeError) Error() string { return f.reason }
 
 // Explain returns an error of [Client.Send] with what the server said. Only admins may see that.
 func Explain(err error) string {
-	var f *failure
+	var f *safeError
 	if errors.As(err, &f) && f.detail != "" {
 		return f.reason + ": " + strings.TrimSpace(sanitize.Line(f.detail, 200))
 	}
@@ -58,7 +58,7 @@ func (c Client) Send(ctx context.Context, t Target, n api.Notification) error {
 		return nil
 	}
 	if ctx.Err() != nil {
-		return &failure{reason: fmt.Sprintf("no response within %v", Timeout)}
+		return &safeError{reason: fmt.Sprintf("no response within %v", Timeout)}
 	}
 	return redact(err)
 }
@@ -66,7 +66,7 @@ func (c Client) Send(ctx context.Context, t Target, n api.Notification) error {
 // redact passes on the text of those errors only that cannot contain a secret.
 func redact(err error) error {
 	var (
-		known       *failure
+		known       *safeError
 		network     *net.OpError
 		certificate *tls.CertificateVerificationError
 		reply       *textproto.Error
@@ -75,15 +75,15 @@ func redact(err error) error {
 	case errors.As(err, &known):
 		return known
 	case errors.As(err, &network):
-		return &failure{reason: network.Error()}
+		return &safeError{reason: network.Error()}
 	case errors.As(err, &certificate):
-		return &failure{reason: sanitize.Line(certificate.Error(), 200) + "; check the clock. For a CA of your own, on each host: copy it to /usr/local/share/ca-certificates/NAME.crt, and run `sudo update-ca-certificates`"}
+		return &safeError{reason: sanitize.Line(certificate.Error(), 200) + "; check the clock. For a CA of your own, on each host: copy it to /usr/local/share/ca-certificates/NAME.crt, and run `sudo update-ca-certificates`"}
 	case errors.As(err, &reply):
-		return &failure{fmt.Sprintf("the mail server refused with code %d", reply.Code), reply.Msg}
+		return &safeError{fmt.Sprintf("the mail server refused with code %d", reply.Code), reply.Msg}
 	case errors.As(err, new(tls.RecordHeaderError)):
-		return &failure{reason: "the server does not use TLS on that port: use http://, ntfy+http://, gotify+http:// or smtp://"}
+		return &safeError{reason: "the server does not use TLS on that port: use http://, ntfy+http://, gotify+http:// or smtp://"}
 	}
-	return &failure{"the connection ended without a valid response", err.Error()}
+	return &safeError{"the connection ended without a valid response", err.Error()}
 }
 
 func (c Client) tlsConfig(host string) *tls.Config {
@@ -110,9 +110,9 @@ func (t Target) request(ctx context.Context, n api.Notification) (*http.Request,
 	return req, nil
 }
 
-// exchange returns a response with the start of its body. It follows no redirect: that could carry a token elsewhere,
+// roundTrip returns a response with the start of its body. It follows no redirect: that could carry a token elsewhere,
 // or end at a login page that responds with 200.
-func (c Client) exchange(t Target, req *http.Request, wantBody bool) (*http.Response, string, error) {
+func (c Client) roundTrip(t Target, req *http.Request, wantBody bool) (*http.Response, string, error) {
 	req.Header.Set("User-Agent", "relevo")
 	if t.user != "" || t.password != "" {
 		req.SetBasicAuth(t.user, t.password)
@@ -139,7 +139,7 @@ func (c Client) sendHTTP(ctx context.Context, t Target, n api.Notification) erro
 	if err != nil {
 		return err
 	}
-	resp, body, err := c.exchange(t, req, t.Kind == Webhook && n.State == api.AlertTest)
+	resp, body, err := c.roundTrip(t, req, t.Kind == Webhook && n.State == api.AlertTest)
 	if err != nil {
 		return err
 	}
@@ -147,13 +147,13 @@ func (c Client) sendHTTP(ctx context.Context, t Target, n api.Notification) erro
 	switch resp.StatusCode / 100 {
 	case 2:
 		if strings.Contains(body, `"event":"message","topic":`) {
-			return &failure{reason: "the server is ntfy, which shows a webhook's JSON as raw text: remove this target, and add " + ntfyForm + ", or ntfy+http://HOST/TOPIC without TLS"}
+			return &safeError{reason: "the server is ntfy, which shows a webhook's JSON as raw text: remove this target, and add " + ntfyForm + ", or ntfy+http://HOST/TOPIC without TLS"}
 		}
 		return nil
 	case 3:
-		return &failure{reason + "; add the URL that it redirects to instead", resp.Header.Get("Location")}
+		return &safeError{reason + "; add the URL that it redirects to instead", resp.Header.Get("Location")}
 	}
-	return &failure{reason, body}
+	return &safeError{reason, body}
 }
 
 // IsNtfy reports whether a URL that looks like any webhook's is a topic of an ntfy server. Only the server can tell.
@@ -174,6 +174,6 @@ func (c Client) IsNtfy(ctx context.Context, text string) bool {
 	if err != nil {
 		return false
 	}
-	_, body, _ := c.exchange(topic, req, true) // the test message reports a failure
+	_, body, _ := c.roundTrip(topic, req, true) // the test message reports a failure
 	return strings.TrimSpace(body) == `{"healthy":true}`
 }

@@ -18,8 +18,8 @@ const (
 	gchatHost    = "chat.googleapis.com"
 )
 
-// split takes USER@A/B/C?QUERY apart. Its first segment is no host, and keeps its case.
-func (o *options) split(rest string) (user string, segments []string) {
+// splitURL takes USER@A/B/C?QUERY apart. Its first segment is no host, and keeps its case.
+func (o *options) splitURL(rest string) (user string, segments []string) {
 	rest, query, _ := strings.Cut(rest, "?")
 	o.add(query)
 	authority, _, _ := strings.Cut(rest, "/")
@@ -34,7 +34,7 @@ func (o *options) split(rest string) (user string, segments []string) {
 
 // parseDiscord parses TOKEN@ID and [NAME@]ID/TOKEN.
 func parseDiscord(rest string, o *options) (Target, error) {
-	name, segments := o.split(rest)
+	name, segments := o.splitURL(rest)
 	if len(segments) == 1 {
 		name, segments = "", append(segments, name)
 	}
@@ -51,22 +51,22 @@ func parseDiscord(rest string, o *options) (Target, error) {
 
 // parseSlack parses hook:A-B-C@webhook and [NAME@]A/B/C[/CHANNEL].
 func parseSlack(rest string, o *options) (Target, error) {
-	name, segments := o.split(rest)
+	name, segments := o.splitURL(rest)
 	if token, isHook := strings.CutPrefix(name, "hook:"); isHook {
-		o.ignore(strings.Join(segments, "") != "webhook", "the channel")
+		o.noteIgnored(strings.Join(segments, "") != "webhook", "the channel")
 		name, segments = "", strings.Split(token, "-")
 	}
 	if len(segments) < 3 || !matches(`^[A-Z0-9]+/[A-Z0-9]+/\w+$`, strings.Join(segments[:3], "/")) {
 		return Target{}, errors.New("the Slack URL needs an incoming webhook, and a bot token will not do: use " + slackForm)
 	}
-	o.ignore(len(segments) > 3, "the channel") // a webhook belongs to one
-	o.ignore(name != "", "the bot's name")
+	o.noteIgnored(len(segments) > 3, "the channel") // a webhook belongs to one
+	o.noteIgnored(name != "", "the bot's name")
 	return Target{Kind: Slack, Host: "hooks.slack.com", endpoint: "https://hooks.slack.com/services/" + strings.Join(segments[:3], "/")}, nil
 }
 
 // parseGoogleChat parses SPACE/KEY/TOKEN.
 func parseGoogleChat(rest string, o *options) (Target, error) {
-	user, segments := o.split(rest)
+	user, segments := o.splitURL(rest)
 	if len(segments) != 3 || user != "" {
 		return Target{}, errors.New("the Google Chat URL needs a space, a key and a token: use the URL that Google Chat shows")
 	}
@@ -76,7 +76,7 @@ func parseGoogleChat(rest string, o *options) (Target, error) {
 
 // parsePushover parses shoutrrr:TOKEN@USER and USER@TOKEN[/DEVICE…].
 func parsePushover(scheme, rest string, o *options) (Target, error) {
-	user, segments := o.split(rest)
+	user, segments := o.splitURL(rest)
 	segments = append(segments, "")
 	token := segments[0]
 	if scheme == "pushover" {
@@ -93,12 +93,12 @@ func newPushover(user, token, devices string, o *options) (Target, error) {
 	// The highest priority needs a retry interval, and an acknowledgement.
 	t := Target{Kind: Pushover, Host: pushoverHost, endpoint: "https://" + pushoverHost + "/1/messages.json", to: user, token: token,
 		priority: o.takePriority(-2, 1, "low", "moderate", "normal", "high")}
-	t.extra = fields("device", strings.Trim(devices+o.take("device", "devices"), ","), "sound", o.take("sound"))
+	t.extra = encodeFields("device", strings.Trim(devices+o.take("device", "devices"), ","), "sound", o.take("sound"))
 	return t, nil
 }
 
-// fields encodes those of NAME, VALUE, NAME, VALUE… that have a value.
-func fields(pairs ...string) string {
+// encodeFields encodes those of NAME, VALUE, NAME, VALUE… that have a value.
+func encodeFields(pairs ...string) string {
 	values := url.Values{}
 	for i := 0; i < len(pairs); i += 2 {
 		if pairs[i+1] != "" {
@@ -118,7 +118,7 @@ func asGotify(t Target, u *url.URL, o *options) (Target, error) {
 		return Target{}, errors.New("the Gotify URL needs an application's token: use gotify://HOST/TOKEN")
 	}
 	t.Kind = Gotify
-	t.endpoint = (&url.URL{Scheme: transport(u.Scheme, o), Host: u.Host, Path: base + "message", RawQuery: "token=" + token}).String()
+	t.endpoint = (&url.URL{Scheme: httpScheme(u.Scheme, o), Host: u.Host, Path: base + "message", RawQuery: "token=" + token}).String()
 	t.priority = o.takePriority(0, 10)
 	return t, nil
 }
@@ -133,18 +133,18 @@ func asMattermost(t Target, u *url.URL, o *options) (Target, error) {
 	if token == "" {
 		return Target{}, errors.New("the Mattermost URL needs the webhook's token: use https://HOST/hooks/TOKEN")
 	}
-	o.ignore(t.password != "", "the password")
-	endpoint := url.URL{Scheme: transport(u.Scheme, o), Host: u.Host, Path: strings.TrimSuffix(base, "hooks/") + "hooks/" + token}
-	return Target{Kind: Chat, Host: u.Host, endpoint: endpoint.String(), from: t.user, extra: fields("channel", channel)}, nil
+	o.noteIgnored(t.password != "", "the password")
+	endpoint := url.URL{Scheme: httpScheme(u.Scheme, o), Host: u.Host, Path: strings.TrimSuffix(base, "hooks/") + "hooks/" + token}
+	return Target{Kind: Chat, Host: u.Host, endpoint: endpoint.String(), from: t.user, extra: encodeFields("channel", channel)}, nil
 }
 
 // asGeneric takes Shoutrrr's generic:// and Apprise's json://. Options that are neither's belong to the webhook.
 func asGeneric(t Target, u *url.URL, o *options) Target {
-	u.Scheme = transport(u.Scheme, o)
+	u.Scheme = httpScheme(u.Scheme, o)
 	t.header = o.takeHeaders()
 	for _, option := range [][2]string{{"template", "json"}, {"contenttype", "application/json"}, {"method", "post"}, {"titlekey", "title"}, {"messagekey", "message"}, {"title", ""}} {
 		value := o.take(option[0])
-		o.ignore(value != "" && !strings.EqualFold(value, option[1]), "the option "+option[0])
+		o.noteIgnored(value != "" && !strings.EqualFold(value, option[1]), "the option "+option[0])
 	}
 	o.dropFields()
 	u.RawQuery = o.takeRest()
@@ -152,9 +152,9 @@ func asGeneric(t Target, u *url.URL, o *options) Target {
 	return t
 }
 
-// transport returns http or https. Shoutrrr means TLS by ntfy:// and gotify://, and Apprise does not. A token must not
+// httpScheme returns http or https. Shoutrrr means TLS by ntfy:// and gotify://, and Apprise does not. A token must not
 // travel unencrypted by mistake, so these have TLS.
-func transport(scheme string, o *options) string {
+func httpScheme(scheme string, o *options) string {
 	disabled := o.isOn("disabletls")
 	if strings.EqualFold(o.take("scheme"), "http") || disabled || strings.HasSuffix(scheme, "http") || scheme == "json" || scheme == "mmost" {
 		return "http"
