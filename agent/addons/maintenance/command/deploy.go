@@ -54,7 +54,7 @@ func newDeployK3sCommand(a *cli.App) *cobra.Command {
 	spread := f.Bool("spread", false, "run Traefik and CoreDNS on every candidate; --spread=false undoes it (default: as before, or true)")
 	to := f.String("download-to", "", "only download k3s into this `directory`, for --from")
 	arches := f.StringSlice("arch", []string{"arm64", "armhf", "amd64"}, "with --download-to: the `architectures`")
-	j := addJobFlags(a, cmd)
+	j := newJobCommand(a, cmd)
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (_ cli.Result, err error) {
 		if spec.K3sSource, err = k3sSource(a, spec.K3sSource); err != nil {
 			return cli.Result{}, err
@@ -79,7 +79,7 @@ func newDeployK3sCommand(a *cli.App) *cobra.Command {
 				spec.Version = plan.Version
 			}
 		}
-		j.after = giveKubeconfig
+		j.after = writeUserKubeconfig
 		return j.run(cmd, api.Order{Verb: api.VerbDeploy, Deploy: &spec})
 	})
 	return cmd
@@ -144,7 +144,7 @@ func newDeployUndoCommand(a *cli.App) *cobra.Command {
 			"a worker. The master must go last, which destroys the Kubernetes cluster.",
 		Args: cobra.ExactArgs(1),
 	}
-	j := addJobFlags(a, cmd)
+	j := newJobCommand(a, cmd)
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (cli.Result, error) {
 		return j.run(cmd, api.Order{Verb: api.VerbDeployUndo, To: args[0]})
 	})
@@ -214,8 +214,8 @@ func NewStepCommand(a *cli.App, steps func() map[string]step.Step) *cobra.Comman
 	return cmd
 }
 
-// giveKubeconfig writes an administrator's kubeconfig for the person behind sudo. A file that is there stays.
-func giveKubeconfig(ctx context.Context, a *cli.App, c *api.Client, p *cli.Printer) error {
+// writeUserKubeconfig writes an administrator's kubeconfig for the person behind sudo. A file that is there stays.
+func writeUserKubeconfig(ctx context.Context, a *cli.App, c *api.Client, p *cli.Printer) error {
 	people := kubeconfig.Owners(a.Env("SUDO_USER"))
 	if a.Context != "" || len(people) == 0 {
 		p.Text("For kubectl, type `sudo relevo kubernetes config` on the master or a standby.")

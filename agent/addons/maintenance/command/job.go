@@ -33,7 +33,7 @@ var stepTitles = map[string]string{
 	updateplan.Backup: "have a backup written", updateplan.Replace: "replace k3s", updateplan.Rehearse: "try it on a copy", updateplan.Restart: "restart k3s",
 }
 
-func title(s api.JobStep) string { return cmp.Or(stepTitles[s.Name], s.Name) }
+func stepTitle(s api.JobStep) string { return cmp.Or(stepTitles[s.Name], s.Name) }
 
 // jobCommand is a command that shows a plan, asks, and follows the job.
 type jobCommand struct {
@@ -43,7 +43,7 @@ type jobCommand struct {
 	after func(ctx context.Context, a *cli.App, c *api.Client, p *cli.Printer) error // when all is done
 }
 
-func addJobFlags(a *cli.App, cmd *cobra.Command) *jobCommand {
+func newJobCommand(a *cli.App, cmd *cobra.Command) *jobCommand {
 	return &jobCommand{Proposal: NewProposal(a, cmd), show: showPlan}
 }
 
@@ -82,7 +82,7 @@ func (j *jobCommand) run(cmd *cobra.Command, o api.Order) (cli.Result, error) {
 	default:
 		j.SayUnchanged()
 	}
-	return resultOf(job), j.end(ctx, c, job)
+	return resultOf(job), j.showOutcome(ctx, c, job)
 }
 
 // resultOf returns a job, or its plan, as the result of a command.
@@ -112,7 +112,7 @@ func (j *jobCommand) follow(ctx context.Context, c *api.Client, job *api.Job) (*
 			for i, s := range job.Steps {
 				if s.State != api.JobPlanned && !told[i] {
 					told[i] = true
-					fmt.Fprintf(j.Stderr, "%s: %s …\n", sanitize.Printable(s.Node), sanitize.Printable(title(s)))
+					fmt.Fprintf(j.Stderr, "%s: %s …\n", sanitize.Printable(s.Node), sanitize.Printable(stepTitle(s)))
 				}
 			}
 		}
@@ -131,7 +131,7 @@ func (j *jobCommand) follow(ctx context.Context, c *api.Client, job *api.Job) (*
 	}
 }
 
-func (j *jobCommand) end(ctx context.Context, c *api.Client, job *api.Job) error {
+func (j *jobCommand) showOutcome(ctx context.Context, c *api.Client, job *api.Job) error {
 	p := j.NewPrinter()
 	if job.State == api.JobFailed {
 		return fmt.Errorf("%s\nWhat is done stays: type the same command again to go on", job.Error)
@@ -226,7 +226,7 @@ func showProgress(p *cli.Printer, job *api.Job) {
 		case next < 0:
 			done, now = len(steps), cli.Span{Colour: cli.Green, Text: "done"}
 		case steps[next].State == api.JobFailed:
-			now = cli.Span{Colour: cli.Red, Text: "failed: " + title(steps[next])}
+			now = cli.Span{Colour: cli.Red, Text: "failed: " + stepTitle(steps[next])}
 		case steps[next].State == api.JobRunning:
 			now = cli.Span{Text: describeStep(steps[next])}
 		}
@@ -237,7 +237,7 @@ func showProgress(p *cli.Printer, job *api.Job) {
 }
 
 func describeStep(s api.JobStep) string {
-	text := title(s)
+	text := stepTitle(s)
 	if s.Note != "" {
 		text += ": " + s.Note
 	}

@@ -18,7 +18,7 @@ func NewPoweroffCommand(a *cli.App) *cobra.Command {
 			"For a UPS, add --yes. The command returns within three minutes. Nothing stops it: no unreachable host,\n" +
 			"failed comparison, running job or shutdown inhibitor. Exit code 3 means a warning or a failed step."}
 	all := cmd.Flags().Bool("all", false, "power off every host; required")
-	j := addJobFlags(a, cmd)
+	j := newJobCommand(a, cmd)
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (cli.Result, error) {
 		if !*all {
 			return cli.Result{}, errors.New("nothing was changed: `sudo relevo poweroff --all` shuts down the whole cluster, and `sudo poweroff` only this host")
@@ -40,7 +40,7 @@ func powerOff(cmd *cobra.Command, j *jobCommand) (cli.Result, error) {
 		if err != nil {
 			return cli.Result{}, err
 		}
-		j.Show(func(p *cli.Printer) { showTurns(p, plan) })
+		j.Show(func(p *cli.Printer) { showStepOrder(p, plan) })
 		if j.DryRun {
 			return resultOf(plan), nil
 		}
@@ -67,7 +67,7 @@ func showPoweroff(p *cli.Printer, job *api.Job) {
 		if s.State != api.JobDone {
 			result = cli.Span{Colour: cli.Red, Text: "failed: " + s.Note}
 		}
-		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: s.Node}, {Text: title(s)}, result})
+		rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: s.Node}, {Text: stepTitle(s)}, result})
 	}
 	p.Table([]string{"HOST", "STEP", "RESULT"}, rows)
 	p.Line()

@@ -33,7 +33,7 @@ func NewUpdateCommand(a *cli.App) *cobra.Command {
 			"drained and rebooted if a package requires it, and renews certificates that expire soon. The master\n" +
 			"goes last, after a switchover. The update stops at a host that does not recover; run it again to\n" +
 			"continue. A fault that existed before, such as a dead apt source, is reported and skipped."}
-	apply, evict, j := cmd.Flags().Bool("apply", false, "install the updates"), addEvictFlag(cmd), addJobFlags(a, cmd)
+	apply, evict, j := cmd.Flags().Bool("apply", false, "install the updates"), addEvictFlag(cmd), newJobCommand(a, cmd)
 	noMove := addNoMoveFlag(cmd)
 	cmd.AddCommand(newJobStatusCommand(a, "update", "update"), newJobStopCommand(a, "update"))
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (cli.Result, error) {
@@ -42,7 +42,7 @@ func NewUpdateCommand(a *cli.App) *cobra.Command {
 			o.Verb, j.DryRun = api.VerbUpdates, true
 		}
 		j.show = func(p *cli.Printer, job *api.Job) {
-			if showWaiting(p, job); !*apply && len(job.Obstacles) == 0 {
+			if showPendingUpdates(p, job); !*apply && len(job.Obstacles) == 0 {
 				p.Text("`sudo relevo update --apply` refreshes the package lists, and installs the updates.")
 			}
 		}
@@ -59,11 +59,11 @@ func NewRebootCommand(a *cli.App) *cobra.Command {
 		Long: "Reboot a host once the quorum can spare it. A master switches over first. relevo moves protected\n" +
 			"services away, drains the Node, reboots, uncordons, and waits until all is back and ready.\n" +
 			"A disruption budget or a shutdown inhibitor can block the reboot; the Node is then uncordoned."}
-	all, evict, j := cmd.Flags().Bool("all", false, "reboot all hosts, one at a time"), addEvictFlag(cmd), addJobFlags(a, cmd)
+	all, evict, j := cmd.Flags().Bool("all", false, "reboot all hosts, one at a time"), addEvictFlag(cmd), newJobCommand(a, cmd)
 	noMove := addNoMoveFlag(cmd)
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (cli.Result, error) {
 		if node := strings.Join(args, ""); *all == (node == "") {
-			j.show = showTurns
+			j.show = showStepOrder
 			return j.run(cmd, api.Order{Verb: api.VerbReboot, To: node, Update: &api.UpdateSpec{Evict: evict.Seconds(), NoMove: *noMove}})
 		}
 		return cli.Result{}, errors.New("either one host or all can restart: type `sudo relevo reboot NODE`, or `sudo relevo reboot --all`")
@@ -80,7 +80,7 @@ func NewUpgradeCommand(a *cli.App) *cobra.Command {
 			"After the switchover, the only way to downgrade is to restore the backup."}
 	var spec api.UpdateSpec
 	var to api.DeploySpec
-	f, j := cmd.Flags(), addJobFlags(a, cmd)
+	f, j := cmd.Flags(), newJobCommand(a, cmd)
 	f.StringVar(&to.From, "from", "", "`directory` or URL of a mirror with the files of k3s (default: its releases)")
 	f.BoolVar(&spec.NoBackup, "no-backup", false, "skip the backup")
 	f.BoolVar(&spec.NoRehearsal, "no-rehearsal", false, "skip the test on a copy of the datastore, for a standby with too little memory")
@@ -88,7 +88,7 @@ func NewUpgradeCommand(a *cli.App) *cobra.Command {
 		if to.K3sSource, err = k3sSource(a, to.K3sSource); err != nil {
 			return cli.Result{}, err
 		}
-		to.Version, j.show = release.Wanted(strings.Join(args, ""), a.Env), showTurns
+		to.Version, j.show = release.Wanted(strings.Join(args, ""), a.Env), showStepOrder
 		j.pin = func(plan *api.Job) { to.Version = plan.Version }
 		return j.run(cmd, api.Order{Verb: api.VerbUpgrade, Deploy: &to, Update: &spec})
 	})
@@ -97,7 +97,7 @@ func NewUpgradeCommand(a *cli.App) *cobra.Command {
 	return group
 }
 
-func showWaiting(p *cli.Printer, job *api.Job) {
+func showPendingUpdates(p *cli.Printer, job *api.Job) {
 	var rows [][]cli.Span
 	for _, b := range job.Boards {
 		w := b.Waits
@@ -167,8 +167,7 @@ func showServices(p *cli.Printer, job *api.Job, when string) {
 	}
 }
 
-// showTurns lists the steps in their order.
-func showTurns(p *cli.Printer, job *api.Job) {
+func showStepOrder(p *cli.Printer, job *api.Job) {
 	if job.Version != "" {
 		p.Line(cli.Span{Colour: cli.Bold, Text: "k3s " + job.Version}, cli.Span{Text: strings.TrimSuffix(", from "+job.From, ", from ")})
 	}
@@ -178,9 +177,9 @@ func showTurns(p *cli.Printer, job *api.Job) {
 			continue
 		}
 		if len(rows) > 0 && rows[len(rows)-1][0].Text == s.Node {
-			rows[len(rows)-1][1].Text += ", " + title(s)
+			rows[len(rows)-1][1].Text += ", " + stepTitle(s)
 		} else {
-			rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: s.Node}, {Text: title(s)}})
+			rows = append(rows, []cli.Span{{Colour: cli.Bold, Text: s.Node}, {Text: stepTitle(s)}})
 		}
 	}
 	if len(rows) > 0 {

@@ -19,7 +19,7 @@ func NewVIPCommand(a *cli.App) *cobra.Command {
 			"\n" +
 			"Before a change of the network, the command only stores the address, and the cluster moves by\n" +
 			"itself afterwards. Run it again after an interruption, or for a host that was off."}
-	j := addJobFlags(a, set)
+	j := newJobCommand(a, set)
 	j.show = showMove
 	set.RunE = a.Changing(set, func(cmd *cobra.Command, args []string) (cli.Result, error) {
 		return j.run(cmd, api.Order{Verb: api.VerbVIPSet, To: args[0]})

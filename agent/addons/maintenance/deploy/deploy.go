@@ -32,14 +32,14 @@ func New(c *cluster.Directory, a *audit.Auditor, j *jobs.Runner) *Planner { retu
 
 // Orders lists the orders. The board that is asked leads, since it has the stick.
 func (p *Planner) Orders() []api.Action {
-	return []api.Action{{Verb: api.VerbDeploy, On: api.OnThisHost, Do: p.order}, {Verb: api.VerbDeployUndo, On: api.OnThisHost, Do: p.order}}
+	return []api.Action{{Verb: api.VerbDeploy, On: api.OnThisHost, Do: p.handleOrder}, {Verb: api.VerbDeployUndo, On: api.OnThisHost, Do: p.handleOrder}}
 }
 
-func (p *Planner) order(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+func (p *Planner) handleOrder(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
 	if err := p.jobs.MayLead(ctx); err != nil {
 		return d, err
 	}
-	c, err := p.look(ctx)
+	c, err := p.gatherFacts(ctx)
 	if err != nil {
 		return d, err
 	}
@@ -49,8 +49,7 @@ func (p *Planner) order(ctx context.Context, o api.Order, d api.Done) (api.Done,
 	return p.jobs.Submit(ctx, o, d, p.plan(ctx, c, *cmp.Or(o.Deploy, &api.DeploySpec{})))
 }
 
-// look asks all members for their facts.
-func (p *Planner) look(ctx context.Context) (c plan.Cluster, err error) {
+func (p *Planner) gatherFacts(ctx context.Context) (c plan.Cluster, err error) {
 	if err := p.cluster.Arbiter.Await(ctx); err != nil {
 		return c, err
 	}

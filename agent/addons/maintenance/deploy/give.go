@@ -25,19 +25,19 @@ import (
 
 // Register mounts the streams by which a step gets files and keys from another board.
 func (p *Planner) Register(mux *rpc.Mux) {
-	p.jobs.Offer(mux, api.PathDeployFile, rpc.MemberToServer, p.giveFile)
-	p.jobs.Offer(mux, api.PathDeployKeys, rpc.MemberToServer, p.giveKeys)
+	p.jobs.Offer(mux, api.PathDeployFile, rpc.MemberToServer, p.streamFile)
+	p.jobs.Offer(mux, api.PathDeployKeys, rpc.MemberToServer, p.streamKeys)
 }
 
-func (p *Planner) giveFile(ctx context.Context, out io.Writer, in jobs.Request) error {
+func (p *Planner) streamFile(ctx context.Context, out io.Writer, in jobs.Request) error {
 	return release.Give(ctx, out, p.cluster.Config.DataDir, in.Query)
 }
 
-func (p *Planner) giveKeys(ctx context.Context, out io.Writer, in jobs.Request) error {
+func (p *Planner) streamKeys(ctx context.Context, out io.Writer, in jobs.Request) error {
 	if in.Rank < peer.Server && (in.Query.Get(api.ParamFor) != api.ForNode || !p.jobs.Involves(ctx, api.VerbDeploy, in.From)) {
 		return fmt.Errorf("%s is no server: it gets only the token of k3s's agents, and only while a server deploys k3s there", in.From)
 	}
-	keys, err := p.keys(ctx, in.Query.Get(api.ParamFor))
+	keys, err := p.k3sKeys(ctx, in.Query.Get(api.ParamFor))
 	if err != nil {
 		return fmt.Errorf("get the keys of k3s from %s: %w", p.cluster.Config.Node, err)
 	}
@@ -45,7 +45,7 @@ func (p *Planner) giveKeys(ctx context.Context, out io.Writer, in jobs.Request) 
 	return json.NewEncoder(out).Encode(keys)
 }
 
-func (p *Planner) keys(ctx context.Context, purpose string) (k api.K3sKeys, err error) {
+func (p *Planner) k3sKeys(ctx context.Context, purpose string) (k api.K3sKeys, err error) {
 	c := p.cluster.Live.Load().Candidate
 	if c == nil || c.ControlPlane.Kind != config.KindK3s || c.VIP == nil || p.cluster.Phase() != lease.Master {
 		return k, errors.New("it is not the master of a k3s with a virtual IP at this moment")

@@ -42,14 +42,14 @@ var ErrSilent = errors.New("it does not answer")
 
 // Ask has a board carry out a step that changes nothing, and decodes the answer.
 func (r *Runner) Ask(ctx context.Context, node, name string, args, answer any) error {
-	_, err := r.single(ctx, node, step.Order{Name: name, Question: true}, questionPatience, args, answer)
+	_, err := r.runSingleStep(ctx, node, step.Order{Name: name, Question: true}, questionPatience, args, answer)
 	return err
 }
 
 // Do has a board carry out a step outside any job, and returns its warnings. o has its name, and who orders it. The
 // step is stopped when ctx ends.
 func (r *Runner) Do(ctx context.Context, node string, o step.Order, args, answer any) (warnings []string, err error) {
-	return r.single(ctx, node, o, patience, args, answer)
+	return r.runSingleStep(ctx, node, o, patience, args, answer)
 }
 
 // Depart gives a host a step that shuts it down, and waits until its agent has ended or ctx has. It returns nil if the
@@ -73,12 +73,12 @@ func (r *Runner) Depart(ctx context.Context, node string, o step.Order) error {
 	}
 }
 
-func (r *Runner) single(ctx context.Context, node string, o step.Order, patience time.Duration, args, answer any) (_ []string, err error) {
+func (r *Runner) runSingleStep(ctx context.Context, node string, o step.Order, patience time.Duration, args, answer any) (_ []string, err error) {
 	if o.Args, err = json.Marshal(args); err != nil {
 		return nil, err
 	}
 	o.ID = NewID()
-	out, err := r.carryOut(ctx, node, o, patience, func(api.StepProgress) {})
+	out, err := r.runUntilEnded(ctx, node, o, patience, func(api.StepProgress) {})
 	if o.Stop = ctx.Err() != nil; o.Stop {
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
@@ -91,11 +91,11 @@ func (r *Runner) single(ctx context.Context, node string, o step.Order, patience
 	return out.Warnings, err
 }
 
-// carryOut gives a step to a board until that tells its end. node "" is whichever is the master.
-func (r *Runner) carryOut(ctx context.Context, node string, o step.Order, patience time.Duration, show func(api.StepProgress)) (step.Outcome, error) {
+// runUntilEnded gives a step to a board until that tells its end. node "" is whichever is the master.
+func (r *Runner) runUntilEnded(ctx context.Context, node string, o step.Order, patience time.Duration, show func(api.StepProgress)) (step.Outcome, error) {
 	for heard, limit := time.Now(), patience; ; {
 		out, err := r.call(ctx, node, o)
-		if o.Stop = errors.As(context.Cause(ctx), new(stopped)); o.Stop {
+		if o.Stop = errors.As(context.Cause(ctx), new(stoppedError)); o.Stop {
 			_, _ = r.call(context.WithoutCancel(ctx), node, o) // else it ends by itself
 		}
 		switch {
@@ -143,7 +143,7 @@ func (r *Runner) call(ctx context.Context, node string, o step.Order) (out step.
 		ctx = peer.FromServer(ctx)
 	}
 	if node == r.node {
-		return r.pass(ctx, r.node, o)
+		return r.passToUnit(ctx, r.node, o)
 	}
 	err = r.cluster.Port.PostJSON(ctx, node, PathStep, o, &out)
 	sanitize.All(&out.StepProgress, sanitize.MaxItems)
@@ -154,11 +154,11 @@ func (r *Runner) handleStep(ctx context.Context, from string, o step.Order) (ste
 	if err := r.cluster.RequireEnrolled(ctx, from); err != nil {
 		return step.Outcome{}, err
 	}
-	return r.pass(ctx, from, o)
+	return r.passToUnit(ctx, from, o)
 }
 
-// pass passes a step to this board's unit. An error may pass; what will not is a failed outcome.
-func (r *Runner) pass(ctx context.Context, from string, o step.Order) (step.Outcome, error) {
+// passToUnit passes a step to this board's unit. An error may pass; what will not is a failed outcome.
+func (r *Runner) passToUnit(ctx context.Context, from string, o step.Order) (step.Outcome, error) {
 	units := r.units
 	m := systemd.NewManager() // connects when it is used
 	defer m.Close()

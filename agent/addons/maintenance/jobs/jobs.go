@@ -65,25 +65,25 @@ type Runner struct {
 // New makes a Runner. units nil = those of systemd.
 func New(c *cluster.Directory, a *audit.Auditor, units Units) *Runner {
 	r := &Runner{cluster: c, audit: a, units: units, node: c.Config.Node, wake: make(chan struct{}, 1)}
-	text, err := durable.ReadBounded(r.file(), 4<<20)
+	text, err := durable.ReadBounded(r.jobFile(), 4<<20)
 	if err == nil {
 		err = json.Unmarshal(text, &r.job)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.job = nil
-		c.Log.Warn("the last job of this host is forgotten", "file", r.file(), "err", err)
+		c.Log.Warn("the last job of this host is forgotten", "file", r.jobFile(), "err", err)
 	}
 	return r
 }
 
-func (r *Runner) file() string { return filepath.Join(r.cluster.Config.DataDir, "job.json") }
+func (r *Runner) jobFile() string { return filepath.Join(r.cluster.Config.DataDir, "job.json") }
 
 // Register mounts the calls, and the question for the newest job.
 func (r *Runner) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathStep, rpc.Servers, r.handleStep)
-	rpc.Handle(mux, PathOwn, rpc.Anybody, func(context.Context, string, cluster.Empty) (led, error) { return r.own(), nil })
+	rpc.Handle(mux, PathOwn, rpc.Anybody, func(context.Context, string, cluster.Empty) (leaderState, error) { return r.ownState(), nil })
 	rpc.Handle(mux, PathStop, rpc.AmongServers, r.handleStop)
-	mux.Questions = append(mux.Questions, server.Answer(api.PathJob, func(ctx context.Context) (api.Jobs, error) { return r.look(ctx).Jobs, nil }))
+	mux.Questions = append(mux.Questions, server.Answer(api.PathJob, func(ctx context.Context) (api.Jobs, error) { return r.gatherJobs(ctx).Jobs, nil }))
 }
 
 // Orders lists the order that ends a job.
@@ -91,39 +91,39 @@ func (r *Runner) Orders() []api.Action {
 	return []api.Action{{Verb: api.VerbJobStop, On: api.OnThisHost, Do: r.orderStop}}
 }
 
-// led is what a board tells of the jobs that it leads.
-type led struct {
+// leaderState is what a board tells of the jobs that it leads.
+type leaderState struct {
 	Job    *api.Job `json:"job,omitempty"`
 	Claims bool     `json:"claims,omitempty"`
 }
 
-func (r *Runner) own() led {
+func (r *Runner) ownState() leaderState {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.job == nil {
-		return led{Claims: r.claims}
+		return leaderState{Claims: r.claims}
 	}
-	return led{r.job.Public(), r.claims}
+	return leaderState{r.job.Public(), r.claims}
 }
 
-// view is what all boards tell.
-type view struct {
+// clusterJobs is what all boards tell.
+type clusterJobs struct {
 	api.Jobs // one that runs comes before one that is newer
 	others   []api.Job
 	claimers []string // without this board
 	silent   []string // members that are alive and do not answer
 }
 
-func (r *Runner) look(ctx context.Context) view {
+func (r *Runner) gatherJobs(ctx context.Context) clusterJobs {
 	ctx, cancel := context.WithTimeout(ctx, 2*cluster.SummaryLimit)
 	defer cancel()
 	var mu sync.Mutex
-	v := view{Job: r.own().Job}
+	v := clusterJobs{Job: r.ownState().Job}
 	r.cluster.ForEachLivePeer(func(node string) {
 		if !r.cluster.IsServer(node) {
 			return // it leads none
 		}
-		var l led
+		var l leaderState
 		err := r.cluster.Port.PostJSON(peer.FromServer(ctx), node, PathOwn, cluster.Empty{}, &l)
 		if errors.Is(err, peer.ErrNoServer) {
 			return
@@ -157,7 +157,7 @@ func (r *Runner) look(ctx context.Context) view {
 	return v
 }
 
-func busy(j *api.Job) error {
+func errIfRunning(j *api.Job) error {
 	if j == nil || j.State != api.JobRunning {
 		return nil
 	}
@@ -165,15 +165,15 @@ func busy(j *api.Job) error {
 }
 
 // Newest returns the job that runs, or else the last; nil = no board that answers has led one.
-func (r *Runner) Newest(ctx context.Context) *api.Job { return r.look(ctx).Job }
+func (r *Runner) Newest(ctx context.Context) *api.Job { return r.gatherJobs(ctx).Job }
 
 // Running reports whether any host that responds leads a running job.
-func (r *Runner) Running(ctx context.Context) bool { return busy(r.Newest(ctx)) != nil }
+func (r *Runner) Running(ctx context.Context) bool { return errIfRunning(r.Newest(ctx)) != nil }
 
 // Involves reports whether a server leads a job of this verb that has a step on node.
 func (r *Runner) Involves(ctx context.Context, verb api.Verb, node string) bool {
 	j := r.Newest(ctx)
-	return busy(j) != nil && j.Verb == verb && slices.ContainsFunc(j.Steps, func(s api.JobStep) bool { return s.Node == node })
+	return errIfRunning(j) != nil && j.Verb == verb && slices.ContainsFunc(j.Steps, func(s api.JobStep) bool { return s.Node == node })
 }
 
 // WatchSteps returns a channel that delivers when a step that changes this host is running, or has run. Call it before the
@@ -185,14 +185,14 @@ func (r *Runner) WatchSteps() <-chan struct{} {
 }
 
 // Leads reports whether this board leads a job that runs.
-func (r *Runner) Leads() bool { return busy(r.own().Job) != nil }
+func (r *Runner) Leads() bool { return errIfRunning(r.ownState().Job) != nil }
 
 // MayLead returns an error while a job runs, and on a host that is no server.
 func (r *Runner) MayLead(ctx context.Context) error {
 	if err := r.cluster.RequireServer(); err != nil {
 		return err
 	}
-	return busy(r.Newest(ctx))
+	return errIfRunning(r.Newest(ctx))
 }
 
 // Submit responds to a request with its plan, and starts the job unless the request is a dry run.
@@ -231,7 +231,7 @@ func (r *Runner) begin(ctx context.Context, j api.Job, by string) (*api.Job, err
 	if second {
 		return nil, errSameMoment(r.node)
 	}
-	err := r.claim(ctx)
+	err := r.claimLead(ctx)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.claims = false; err != nil {
@@ -253,15 +253,15 @@ func errSameMoment(node string) error {
 	return fmt.Errorf("nothing was begun, since somebody on %s begins a job at the same moment: `relevo deploy status` shows it", node)
 }
 
-// claim returns when no other board leads a job or is about to. Of two that claim, the lower name waits for the other
+// claimLead returns when no other board leads a job or is about to. Of two that claim, the lower name waits for the other
 // to give up.
-func (r *Runner) claim(ctx context.Context) error {
+func (r *Runner) claimLead(ctx context.Context) error {
 	for begin := time.Now(); ; {
-		v := r.look(ctx)
+		v := r.gatherJobs(ctx)
 		var err error
 		switch {
-		case busy(v.Job) != nil:
-			return busy(v.Job)
+		case errIfRunning(v.Job) != nil:
+			return errIfRunning(v.Job)
 		case len(v.claimers) > 0 && slices.Min(v.claimers) < r.node:
 			return errSameMoment(slices.Min(v.claimers))
 		case len(v.claimers) > 0:
@@ -280,12 +280,12 @@ func (r *Runner) save(j *api.Job) error {
 	if err != nil {
 		return err
 	}
-	return durable.Replace(r.file(), text, 0o600)
+	return durable.Replace(r.jobFile(), text, 0o600)
 }
 
 func (r *Runner) orderStop(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
-	switch j := r.look(ctx).Job; {
-	case busy(j) == nil:
+	switch j := r.gatherJobs(ctx).Job; {
+	case errIfRunning(j) == nil:
 		d.Text = "no host that answers leads a job: the same command with `status` in the place of `stop` shows the last one"
 		d.Unchanged = true
 		return d, nil
@@ -304,14 +304,13 @@ func (r *Runner) handleStop(_ context.Context, from string, o api.Order) (d api.
 	if r.stop == nil {
 		err = errors.New("it leads no job at this moment: try again")
 	} else {
-		r.stop(stopped{by})
+		r.stop(stoppedError{by})
 		d.Text = "the job is being stopped; the hosts stay as they are now, and the same command goes on from there"
 	}
 	r.audit.RecordForwarded(from, by, string(api.VerbJobStop), "", "", err)
 	return d, err
 }
 
-// stopped is the cause of the end of a job that a person has stopped.
-type stopped struct{ by string }
+type stoppedError struct{ by string }
 
-func (s stopped) Error() string { return s.by + " has stopped it" }
+func (s stoppedError) Error() string { return s.by + " has stopped it" }

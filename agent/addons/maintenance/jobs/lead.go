@@ -24,7 +24,7 @@ const atOnce = 4
 // Run leads this board's jobs until ctx ends.
 func (r *Runner) Run(ctx context.Context) error {
 	for resumed := true; ; resumed = false {
-		if busy(r.own().Job) != nil {
+		if errIfRunning(r.ownState().Job) != nil {
 			r.lead(ctx, resumed)
 		}
 		if !wait.On(ctx, r.wake) {
@@ -57,7 +57,7 @@ func (r *Runner) lead(agent context.Context, resumed bool) {
 		return // the next agent goes on
 	}
 	record := audit.Record{By: j.By, From: "the job " + j.ID, Action: string(j.Verb) + " end", Outcome: api.Carried}
-	r.change(true, func(j *api.Job) {
+	r.updateJob(true, func(j *api.Job) {
 		r.stop, j.State, j.Ended = nil, api.JobDone, r.cluster.Now().UTC()
 		if err != nil {
 			j.State, j.Error = api.JobFailed, cmp.Or(context.Cause(ctx), err).Error()
@@ -74,7 +74,7 @@ func (r *Runner) mayResume(ctx context.Context, own api.Job) error {
 			return ctx.Err()
 		}
 	}
-	for _, j := range r.look(ctx).others {
+	for _, j := range r.gatherJobs(ctx).others {
 		if j.State == api.JobRunning || j.Started.After(own.Started) {
 			return fmt.Errorf("%s was away, and %s has begun another job meanwhile", r.node, j.By)
 		}
@@ -114,11 +114,11 @@ func (r *Runner) runStep(ctx context.Context, j api.Job, n int) error {
 		node = ""
 	}
 	show := func(p api.StepProgress) {
-		r.change(p.State == api.JobDone, func(j *api.Job) { j.Steps[n].StepProgress = p })
+		r.updateJob(p.State == api.JobDone, func(j *api.Job) { j.Steps[n].StepProgress = p })
 	}
 	show(api.StepProgress{State: api.JobRunning})
-	out, err := r.carryOut(ctx, node, step.Order{ID: j.ID + "-" + strconv.Itoa(n), Name: s.Name, Args: s.Args, By: j.By}, patience, show)
-	if ctx.Err() != nil && !errors.As(context.Cause(ctx), new(stopped)) {
+	out, err := r.runUntilEnded(ctx, node, step.Order{ID: j.ID + "-" + strconv.Itoa(n), Name: s.Name, Args: s.Args, By: j.By}, patience, show)
+	if ctx.Err() != nil && !errors.As(context.Cause(ctx), new(stoppedError)) {
 		return ctx.Err()
 	}
 	if err != nil {
@@ -128,8 +128,8 @@ func (r *Runner) runStep(ctx context.Context, j api.Job, n int) error {
 	return err
 }
 
-// change changes the job. Steps are idempotent, so a failed save is only logged.
-func (r *Runner) change(keep bool, f func(*api.Job)) {
+// updateJob changes the job. Steps are idempotent, so a failed save is only logged.
+func (r *Runner) updateJob(keep bool, f func(*api.Job)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f(r.job)

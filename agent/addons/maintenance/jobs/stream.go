@@ -23,9 +23,9 @@ type Request struct {
 // Offer mounts a stream by which a step gets something from another board: from that in [api.ParamNode], or else from
 // the master. Root asks its own agent, which passes the stream on.
 func (r *Runner) Offer(mux *rpc.Mux, path string, rights rpc.Rights, give func(ctx context.Context, out io.Writer, in Request) error) {
-	mux.Stream(path, r.passOn)
+	mux.Stream(path, r.forwardStream)
 	mux.Serve(path, rights, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		bothWays(w)
+		enableFullDuplex(w)
 		ctx, cancel := server.LiftLimits(req.Context(), w)
 		defer cancel()
 		if err := r.cluster.RequireEnrolled(ctx, peer.NodeOf(req)); err != nil {
@@ -38,14 +38,14 @@ func (r *Runner) Offer(mux *rpc.Mux, path string, rights rpc.Rights, give func(c
 	}))
 }
 
-// bothWays lets the answer begin before the request has ended. What is left of the request spoils the connection.
-func bothWays(w http.ResponseWriter) {
+// enableFullDuplex lets the answer begin before the request has ended. What is left of the request spoils the connection.
+func enableFullDuplex(w http.ResponseWriter) {
 	_ = http.NewResponseController(w).EnableFullDuplex() // each of our servers can
 	w.Header().Set("Connection", "close")
 }
 
-func (r *Runner) passOn(w http.ResponseWriter, req *http.Request) {
-	bothWays(w)
+func (r *Runner) forwardStream(w http.ResponseWriter, req *http.Request) {
+	enableFullDuplex(w)
 	_ = server.Relay(w, func() (io.ReadCloser, error) { // the caller gets the error
 		node := req.URL.Query().Get(api.ParamNode)
 		if node == "" {

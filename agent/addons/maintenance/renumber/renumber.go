@@ -50,12 +50,12 @@ func New(c *cluster.Directory, h *host.Host, j *jobs.Runner, s *switchover.Switc
 // Register mounts the call, and the stream of the step [plan.Restart].
 func (p *Planner) Register(mux *rpc.Mux) {
 	rpc.Handle(mux, PathState, rpc.Servers, p.handleState)
-	p.jobs.Offer(mux, api.PathVIPPark, rpc.Members, p.park)
+	p.jobs.Offer(mux, api.PathVIPPark, rpc.Members, p.handlePark)
 }
 
 // Orders lists the request. The host that receives it leads.
 func (p *Planner) Orders() []api.Action {
-	return []api.Action{{Verb: api.VerbVIPSet, On: api.OnThisHost, Do: p.order}}
+	return []api.Action{{Verb: api.VerbVIPSet, On: api.OnThisHost, Do: p.handleOrder}}
 }
 
 func (p *Planner) handleState(context.Context, string, cluster.Empty) (s plan.State, err error) {
@@ -70,7 +70,7 @@ func (p *Planner) handleState(context.Context, string, cluster.Empty) (s plan.St
 	return s, err
 }
 
-func (p *Planner) park(ctx context.Context, _ io.Writer, req jobs.Request) error {
+func (p *Planner) handlePark(ctx context.Context, _ io.Writer, req jobs.Request) error {
 	if req.From != p.cluster.Config.Node {
 		return errors.New("only a step on this host may stop its control plane")
 	}
@@ -81,20 +81,20 @@ func (p *Planner) park(ctx context.Context, _ io.Writer, req jobs.Request) error
 	return err
 }
 
-func (p *Planner) order(ctx context.Context, req api.Order, res api.Done) (api.Done, error) {
+func (p *Planner) handleOrder(ctx context.Context, req api.Order, res api.Done) (api.Done, error) {
 	address, err := plan.ParseAddress(req.To)
 	if err != nil {
 		return res, err
 	}
-	c, err := p.observe(ctx, address)
+	c, err := p.gatherFacts(ctx, address)
 	if err != nil {
 		return res, err
 	}
 	return p.jobs.Submit(ctx, req, res, c.Job())
 }
 
-// observe asks the agents for the addresses in use, and then the root units where these occur.
-func (p *Planner) observe(ctx context.Context, address netip.Addr) (plan.Cluster, error) {
+// gatherFacts asks the agents for the addresses in use, and then the root units where these occur.
+func (p *Planner) gatherFacts(ctx context.Context, address netip.Addr) (plan.Cluster, error) {
 	c := plan.Cluster{Address: address}
 	if err := p.jobs.MayLead(ctx); err != nil {
 		return c, err
@@ -185,7 +185,7 @@ func (p *Planner) networkChanged(next plan.Deferred) bool {
 }
 
 func (p *Planner) startDeferred(ctx context.Context, next plan.Deferred, waited time.Duration) error {
-	c, err := p.observe(ctx, next.Address)
+	c, err := p.gatherFacts(ctx, next.Address)
 	if err != nil {
 		return err
 	}

@@ -96,13 +96,13 @@ type workload struct {
 	autoscaled bool
 }
 
-// spreadTo returns the number of replicas that relevo has set; 0 = it is not spread.
-func (w workload) spreadTo() int {
+// spreadReplicas returns the number of replicas that relevo has set; 0 = it is not spread.
+func (w workload) spreadReplicas() int {
 	replicas, _ := strconv.Atoi(w.live.Metadata.Annotations[annotation])
 	return replicas
 }
 
-func (w workload) rolledOut() bool {
+func (w workload) isRolledOut() bool {
 	status := w.live.Status
 	want := w.live.Spec.Replicas
 	return status.ObservedGeneration == w.live.Metadata.Generation && status.Replicas == want && status.UpdatedReplicas == want && status.ReadyReplicas == want
@@ -112,8 +112,8 @@ func (w workload) rolledOut() bool {
 // cluster-proportional-autoscaler and `kubectl apply`.
 var otherManagers = []string{"kustomize-controller", "helm-controller", "argocd", "autoscaler", "client-side-apply"}
 
-// reasonToLeave tells why the workload is not spread, as the end of "it …"; "" = it may be.
-func (w workload) reasonToLeave() string {
+// whyNotSpread tells why the workload is not spread, as the end of "it …"; "" = it may be.
+func (w workload) whyNotSpread() string {
 	if reason := w.reasonForOnePod(); reason != "" && !off("state") {
 		return reason
 	}
@@ -124,7 +124,7 @@ func (w workload) reasonToLeave() string {
 	}
 	// Each run of Helm sets the chart's one replica again.
 	replicas := w.live.Spec.Replicas
-	ownReplicas := replicas == 0 || !slices.Contains([]int{1, w.unspread, w.spreadTo()}, replicas)
+	ownReplicas := replicas == 0 || !slices.Contains([]int{1, w.unspread, w.spreadReplicas()}, replicas)
 	switch {
 	case w.autoscaled:
 		return "has an autoscaler"
@@ -172,7 +172,7 @@ func (w workload) hasOwnPlacement() bool {
 			return true
 		}
 	}
-	if len(spec.TopologySpreadConstraints) > 0 && !w.constrained && w.spreadTo() == 0 {
+	if len(spec.TopologySpreadConstraints) > 0 && !w.constrained && w.spreadReplicas() == 0 {
 		return true
 	}
 	return len(spec.Affinity) > 0 || len(w.values.TopologySpreadConstraints) > 0
@@ -185,7 +185,7 @@ func (w workload) patch(hosts int) object {
 		return w.undoPatch()
 	}
 	spec := w.live.Spec
-	if w.spreadTo() == hosts && spec.Replicas == hosts && spec.Template.Spec.NodeSelector[candidateLabel] != "" {
+	if w.spreadReplicas() == hosts && spec.Replicas == hosts && spec.Template.Spec.NodeSelector[candidateLabel] != "" {
 		return nil
 	}
 	// A candidate that is down or cordoned still counts, so its pod waits for it. With matchLabelKeys a rollout ends evenly.
@@ -194,12 +194,12 @@ func (w workload) patch(hosts int) object {
 		"labelSelector": object{"matchLabels": spec.Selector.MatchLabels}, "matchLabelKeys": []string{"pod-template-hash"},
 	}
 	placement := object{"nodeSelector": object{candidateLabel: "true"}, "topologySpreadConstraints": []object{constraint}}
-	return annotated(w.live.Metadata.ObjectMeta, annotation, strconv.Itoa(hosts), object{"replicas": hosts, "template": object{"spec": placement}})
+	return annotationPatch(w.live.Metadata.ObjectMeta, annotation, strconv.Itoa(hosts), object{"replicas": hosts, "template": object{"spec": placement}})
 }
 
 // undoPatch spares what the owner has set since.
 func (w workload) undoPatch() object {
-	if w.spreadTo() == 0 {
+	if w.spreadReplicas() == 0 {
 		return nil
 	}
 	placement := object{"nodeSelector": object{candidateLabel: nil}}
@@ -211,14 +211,14 @@ func (w workload) undoPatch() object {
 		placement["topologySpreadConstraints"] = []object{{"topologyKey": hostnameLabel, "$patch": "delete"}}
 	}
 	spec := object{"template": object{"spec": placement}}
-	if w.live.Spec.Replicas == w.spreadTo() && !w.autoscaled && w.values.Deployment.Replicas == nil {
+	if w.live.Spec.Replicas == w.spreadReplicas() && !w.autoscaled && w.values.Deployment.Replicas == nil {
 		spec["replicas"] = w.unspread
 	}
-	return annotated(w.live.Metadata.ObjectMeta, annotation, nil, spec)
+	return annotationPatch(w.live.Metadata.ObjectMeta, annotation, nil, spec)
 }
 
-// annotated returns a patch that fails if the object has changed since it was judged. A nil value deletes the annotation.
-func annotated(meta kube.ObjectMeta, key string, value any, spec object) object {
+// annotationPatch returns a patch that fails if the object has changed since it was judged. A nil value deletes the annotation.
+func annotationPatch(meta kube.ObjectMeta, key string, value any, spec object) object {
 	return object{"metadata": object{"resourceVersion": meta.ResourceVersion, "annotations": object{key: value}}, "spec": spec}
 }
 
@@ -231,18 +231,18 @@ type service struct {
 func (s service) patch(spread bool) object {
 	switch {
 	case spread && s.Spec.TrafficDistribution == "":
-		return annotated(s.Metadata, serviceAnnotation, "true", object{"trafficDistribution": preferSameNode})
+		return annotationPatch(s.Metadata, serviceAnnotation, "true", object{"trafficDistribution": preferSameNode})
 	case spread, s.Metadata.Annotations[serviceAnnotation] == "":
 		return nil
 	case s.Spec.TrafficDistribution == preferSameNode:
-		return annotated(s.Metadata, serviceAnnotation, nil, object{"trafficDistribution": nil})
+		return annotationPatch(s.Metadata, serviceAnnotation, nil, object{"trafficDistribution": nil})
 	}
-	return annotated(s.Metadata, serviceAnnotation, nil, object{})
+	return annotationPatch(s.Metadata, serviceAnnotation, nil, object{})
 }
 
-// misplaced returns a pod to move to a candidate that has none; "" = there is none. Kubernetes moves no running pod, and
+// misplacedPod returns a pod to move to a candidate that has none; "" = there is none. Kubernetes moves no running pod, and
 // ignores the constraints when it scales down.
-func misplaced(all []kube.Pod, nodes []node) string {
+func misplacedPod(all []kube.Pod, nodes []node) string {
 	count := map[string]int{}
 	for _, pod := range all {
 		if pod.Ready() {
@@ -251,7 +251,7 @@ func misplaced(all []kube.Pod, nodes []node) string {
 			return "" // one at a time
 		}
 	}
-	if !slices.ContainsFunc(nodes, func(n node) bool { return n.candidate && n.open && count[n.name] == 0 }) {
+	if !slices.ContainsFunc(nodes, func(n node) bool { return n.candidate && n.isSchedulable && count[n.name] == 0 }) {
 		return ""
 	}
 	for _, pod := range all {

@@ -57,7 +57,7 @@ func TestReasonToLeave(t *testing.T) {
 		{`{"spec": {"replicas": 2}}`, "replicas"},
 		{`{"metadata": {"managedFields": [{"manager": "kustomize-controller"}]}}`, "managed"},
 	} {
-		if got := traefikWith(t, c.change).reasonToLeave(); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+		if got := traefikWith(t, c.change).whyNotSpread(); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: got %q, want %q", c.change, got, c.want)
 		}
 	}
@@ -85,7 +85,7 @@ func TestCandidateNodes(t *testing.T) {
 }
 
 func TestMisplaced(t *testing.T) {
-	nodes := []node{{name: "a", candidate: true, open: true}, {name: "b", candidate: true, open: true}, {name: "down", candidate: true}, {name: "worker", open: true}}
+	nodes := []node{{name: "a", candidate: true, isSchedulable: true}, {name: "b", candidate: true, isSchedulable: true}, {name: "down", candidate: true}, {name: "worker", isSchedulable: true}}
 	for places, want := range map[string]string{"a b down": "", "a a down": "a", "a worker down": "worker", "a b worker": "", "a a pending": ""} {
 		var all []kube.Pod
 		for place := range strings.FieldsSeq(places) {
@@ -97,7 +97,7 @@ func TestMisplaced(t *testing.T) {
 			pod.Spec.NodeName = place
 			all = append(all, pod)
 		}
-		if got := misplaced(all, nodes); got != want {
+		if got := misplacedPod(all, nodes); got != want {
 			t.Errorf("%s: got %q, want %q", places, got, want)
 		}
 	}

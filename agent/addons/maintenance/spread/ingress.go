@@ -61,8 +61,8 @@ func (k *Keeper) followIngress(ctx context.Context, client *kube.Client) {
 				break
 			}
 			watchPods()
-			corrections, loading, err := judgeIngress(ctx, client, candidates, time.Since(since) < routesPatience)
-			if err = errors.Join(err, k.tell(ctx, corrections)); err == nil && !loading {
+			corrections, loading, err := ingressCorrections(ctx, client, candidates, time.Since(since) < routesPatience)
+			if err = errors.Join(err, k.sendCorrections(ctx, corrections)); err == nil && !loading {
 				break
 			}
 			if err != nil && ctx.Err() == nil {
@@ -72,7 +72,7 @@ func (k *Keeper) followIngress(ctx context.Context, client *kube.Client) {
 	}
 }
 
-func (k *Keeper) tell(ctx context.Context, corrections map[string]bool) (failures error) {
+func (k *Keeper) sendCorrections(ctx context.Context, corrections map[string]bool) (failures error) {
 	for node, serves := range corrections {
 		var err error
 		if node == k.cluster.Config.Node { // it is a standby after a switchover
@@ -85,10 +85,10 @@ func (k *Keeper) tell(ctx context.Context, corrections map[string]bool) (failure
 	return failures
 }
 
-// judgeIngress returns, for each candidate whose tag is wrong, whether it serves. Kubernetes calls a pod ready before it
+// ingressCorrections returns, for each candidate whose tag is wrong, whether it serves. Kubernetes calls a pod ready before it
 // has its routes, and for a while after its host has booted. So with probe a pod has to answer before its host gets
 // the tag, and loading reports that one has not.
-func judgeIngress(ctx context.Context, client *kube.Client, candidates []gossip.Member, probe bool) (corrections map[string]bool, loading bool, err error) {
+func ingressCorrections(ctx context.Context, client *kube.Client, candidates []gossip.Member, probe bool) (corrections map[string]bool, loading bool, err error) {
 	all, routes, err := readIngress(ctx, client)
 	if err != nil {
 		return nil, false, err

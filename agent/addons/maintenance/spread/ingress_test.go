@@ -82,7 +82,7 @@ func TestJudgeIngress(t *testing.T) {
 		client, err := kube.New(kube.Config{URL: server.URL, NoProxy: true})
 		ok(t, err)
 		t.Cleanup(client.Close)
-		corrections, loading, err := judgeIngress(t.Context(), client, members, w.probe)
+		corrections, loading, err := ingressCorrections(t.Context(), client, members, w.probe)
 		failure := "<nil>"
 		if err != nil {
 			failure = "error"

@@ -18,10 +18,10 @@ import (
 const goneAfter = 10 * time.Minute
 
 type node struct {
-	name      string
-	candidate bool // it is to have a pod of each component
-	labelled  bool
-	open      bool // it takes pods now
+	name          string
+	candidate     bool // it is to have a pod of each component
+	labelled      bool
+	isSchedulable bool // it takes pods now
 }
 
 func readNodes(ctx context.Context, client *kube.Client, members []gossip.Member) ([]node, error) {
@@ -37,10 +37,10 @@ func readNodes(ctx context.Context, client *kube.Client, members []gossip.Member
 	var nodes []node
 	for _, item := range list.Items {
 		nodes = append(nodes, node{
-			name:      item.Name,
-			candidate: slices.Contains(candidates, item.Name) && !item.CordonedByOperator() && !slices.ContainsFunc(item.Spec.Taints, reserves),
-			labelled:  item.Labels[candidateLabel] != "",
-			open:      item.Ready() && !item.Spec.Unschedulable,
+			name:          item.Name,
+			candidate:     slices.Contains(candidates, item.Name) && !item.CordonedByOperator() && !slices.ContainsFunc(item.Spec.Taints, isReservingTaint),
+			labelled:      item.Labels[candidateLabel] != "",
+			isSchedulable: item.Ready() && !item.Spec.Unschedulable,
 		})
 	}
 	return nodes, nil
@@ -61,9 +61,9 @@ func candidateNodes(members []gossip.Member, nodes []kube.Node, now time.Time) (
 	return names
 }
 
-// reserves reports whether a taint keeps the components away for good. Those of Kubernetes pass, and k3s's manifests
+// isReservingTaint reports whether a taint keeps the components away for good. Those of Kubernetes pass, and k3s's manifests
 // tolerate the usual two of a server.
-func reserves(raw json.RawMessage) bool {
+func isReservingTaint(raw json.RawMessage) bool {
 	var taint struct{ Key, Effect string }
 	if err := json.Unmarshal(raw, &taint); err != nil {
 		return true

@@ -98,7 +98,7 @@ func readWorkload(ctx context.Context, client *kube.Client, c component) (*workl
 // Exceptions has a sentence for each component that relevo leaves alone.
 func (s State) Exceptions() (sentences []string) {
 	for _, w := range s.workloads {
-		if reason := w.reasonToLeave(); reason != "" {
+		if reason := w.whyNotSpread(); reason != "" {
 			sentences = append(sentences, w.title+" is not spread over the candidates, since it "+reason)
 		}
 	}
@@ -108,9 +108,9 @@ func (s State) Exceptions() (sentences []string) {
 // Pending returns the components whose pods are not yet as chosen.
 func (s State) Pending() (titles []string) {
 	for _, w := range s.workloads {
-		wanted := s.On && w.reasonToLeave() == ""
-		spread := w.spreadTo() > 0
-		if wanted != spread || (wanted && !w.rolledOut()) {
+		wanted := s.On && w.whyNotSpread() == ""
+		spread := w.spreadReplicas() > 0
+		if wanted != spread || (wanted && !w.isRolledOut()) {
 			titles = append(titles, w.title)
 		}
 	}
@@ -144,7 +144,7 @@ func (w workload) reconcile(ctx context.Context, client *kube.Client, on bool, n
 		}
 	}
 	// Pods that are tied to a single candidate could not leave it for a reboot.
-	if !on || hosts < 2 || w.reasonToLeave() != "" {
+	if !on || hosts < 2 || w.whyNotSpread() != "" {
 		hosts = 0
 	}
 	patch := w.patch(hosts)
@@ -157,17 +157,17 @@ func (w workload) reconcile(ctx context.Context, client *kube.Client, on bool, n
 	if patch != nil {
 		return nil // the change causes another pass
 	}
-	if err := w.disown(ctx, client); err != nil {
+	if err := w.dropFieldManager(ctx, client); err != nil {
 		return err
 	}
-	if hosts == 0 || !w.rolledOut() {
+	if hosts == 0 || !w.isRolledOut() {
 		return nil
 	}
 	return w.rebalance(ctx, client, nodes)
 }
 
-// disown leaves the patched fields without a manager. Unless forced, Helm 4 fails an upgrade that changes another's.
-func (w workload) disown(ctx context.Context, client *kube.Client) error {
+// dropFieldManager leaves the patched fields without a manager. Unless forced, Helm 4 fails an upgrade that changes another's.
+func (w workload) dropFieldManager(ctx context.Context, client *kube.Client) error {
 	i := slices.IndexFunc(w.live.Metadata.ManagedFields, func(entry struct{ Manager string }) bool { return entry.Manager == "relevo" })
 	if i < 0 {
 		return nil
@@ -200,7 +200,7 @@ func (w workload) rebalance(ctx context.Context, client *kube.Client, nodes []no
 	if err != nil {
 		return err
 	}
-	name := misplaced(all, nodes)
+	name := misplacedPod(all, nodes)
 	if name == "" {
 		return nil
 	}

@@ -84,8 +84,8 @@ type routesWait struct {
 	since, last time.Time
 }
 
-// note records a check, and returns for how long it has had that result.
-func (w *routesWait) note(host string, missing bool) time.Duration {
+// recordCheck records a check, and returns for how long it has had that result.
+func (w *routesWait) recordCheck(host string, missing bool) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !missing || w.host != host || time.Since(w.last) > routesMemory {
@@ -116,12 +116,12 @@ func (k *Keeper) CheckRoutes(ctx context.Context, host string) []api.Finding {
 	member, _ := k.cluster.Member(host)
 	nodes, _ := client.NodeList(ctx)
 	all, routes, _ := readIngress(ctx, client)
-	return k.routes.judge(host, missingRoute(ctx, all, pods.NodeOf(member, nil, nodes).Name, routes))
+	return k.routes.findings(host, missingRoute(ctx, all, pods.NodeOf(member, nil, nodes).Name, routes))
 }
 
-// judge returns the findings for a host that lacks a route, or none if missing is "".
-func (w *routesWait) judge(host, missing string) []api.Finding {
-	waited := w.note(host, missing != "")
+// findings returns the findings for a host that lacks a route, or none if missing is "".
+func (w *routesWait) findings(host, missing string) []api.Finding {
+	waited := w.recordCheck(host, missing != "")
 	if missing == "" {
 		return nil
 	}
@@ -141,7 +141,7 @@ func (w *routesWait) judge(host, missing string) []api.Finding {
 // readIngress returns the pods of a Traefik that is spread, and some routes.
 func readIngress(ctx context.Context, client *kube.Client) (all []ingressPod, routes []route, err error) {
 	var traefik workload
-	if err := client.Get(ctx, deploymentsPath+"/traefik", &traefik.live); err != nil || traefik.spreadTo() == 0 {
+	if err := client.Get(ctx, deploymentsPath+"/traefik", &traefik.live); err != nil || traefik.spreadReplicas() == 0 {
 		return nil, nil, err
 	}
 	var labels []string

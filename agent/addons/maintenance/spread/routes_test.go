@@ -51,11 +51,11 @@ func TestMissingRoutesHoldUpOnlyForAWhile(t *testing.T) {
 			want  string
 		}{{0, api.FindingWrong}, {time.Minute, api.FindingWrong}, {time.Minute, api.FindingWarning}, {time.Hour, api.FindingWrong}} {
 			time.Sleep(check.after)
-			if got := w.judge("n2", "wiki.lan/"); got[0].Result != check.want {
+			if got := w.findings("n2", "wiki.lan/"); got[0].Result != check.want {
 				t.Errorf("after %v more: %+v", check.after, got)
 			}
 		}
-		if got := w.judge("n2", ""); got != nil {
+		if got := w.findings("n2", ""); got != nil {
 			t.Errorf("with its routes: %+v", got)
 		}
 	})

@@ -49,12 +49,12 @@ func (k *Keeper) Findings() []api.Finding {
 
 // Run works until ctx ends.
 func (k *Keeper) Run(ctx context.Context) error {
-	k.loop.Run(ctx, k.follow)
+	k.loop.Run(ctx, k.reconcileOnChange)
 	return nil
 }
 
-// follow reconciles after each change. Until the owner has chosen, it watches only for that.
-func (k *Keeper) follow(ctx context.Context, client *kube.Client) {
+// reconcileOnChange reconciles after each change. Until the owner has chosen, it watches only for that.
+func (k *Keeper) reconcileOnChange(ctx context.Context, client *kube.Client) {
 	if k.cluster.Config.Candidate.ControlPlane.Kind != config.KindK3s {
 		return
 	}
@@ -134,8 +134,8 @@ func (s State) findings(err error) (findings []api.Finding) {
 		add(api.FindingOK, "they would answer sooner after a failover with a pod on every candidate: `sudo relevo deploy k3s` shows the cost, and asks", "")
 	case s.On:
 		for _, w := range s.workloads {
-			if w.spreadTo() > 0 {
-				add(api.FindingOK, fmt.Sprintf("%s is spread over %d candidates; pods that are ready: %d", w.title, w.spreadTo(), w.live.Status.ReadyReplicas), "")
+			if w.spreadReplicas() > 0 {
+				add(api.FindingOK, fmt.Sprintf("%s is spread over %d candidates; pods that are ready: %d", w.title, w.spreadReplicas(), w.live.Status.ReadyReplicas), "")
 			}
 		}
 		for _, sentence := range s.Exceptions() {

@@ -108,7 +108,7 @@ func (p *Planner) guardCordon(ctx context.Context) {
 func (g cordonGuard) run(ctx context.Context) {
 	for {
 		backoff := wait.Backoff{First: 5 * time.Second, Longest: 30 * time.Second}
-		for !g.release(ctx) {
+		for !g.tryRelease(ctx) {
 			if !wait.For(ctx, backoff.Next()) {
 				return
 			}
@@ -119,8 +119,8 @@ func (g cordonGuard) run(ctx context.Context) {
 	}
 }
 
-// release reports whether there is no cordon left, and no step that could set one.
-func (g cordonGuard) release(ctx context.Context) bool {
+// tryRelease reports whether there is no cordon left, and no step that could set one.
+func (g cordonGuard) tryRelease(ctx context.Context) bool {
 	if g.stepRuns() {
 		return false
 	}

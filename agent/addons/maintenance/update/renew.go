@@ -16,8 +16,8 @@ const (
 	renewPause = 6 * 24 * time.Hour
 )
 
-// keepCertificates has the master restart k3s in turns when no update has renewed its certificates in time.
-func (p *Planner) keepCertificates(ctx context.Context) {
+// renewCertificatesInTime has the master restart k3s in turns when no update has renewed its certificates in time.
+func (p *Planner) renewCertificatesInTime(ctx context.Context) {
 	if c := p.cluster.Config.Candidate; c == nil || c.ControlPlane.Kind != config.KindK3s {
 		return
 	}
@@ -29,7 +29,7 @@ func (p *Planner) keepCertificates(ctx context.Context) {
 		if j := p.jobs.Newest(ctx); j != nil && isRenewal(j) && p.cluster.Now().Sub(j.Started).Abs() < renewPause {
 			return tomorrow
 		}
-		c, err := p.look(ctx, false)
+		c, err := p.gatherFacts(ctx, false)
 		if err == nil {
 			_, err = p.jobs.Submit(ctx, api.Order{By: byCertificates + c.Here}, api.Done{}, plan.Renewal(c))
 		}

@@ -30,8 +30,7 @@ const schedulingGrace = 15 * time.Second
 // replacement, and allows for the difference between the kubelet's clock and the master's.
 const overlap = 10 * time.Second
 
-// replica is a pod of a Deployment.
-type replica struct {
+type deploymentPod struct {
 	Metadata struct {
 		kube.ObjectMeta
 		DeletionTimestamp string
@@ -65,20 +64,20 @@ type ownerReference struct {
 	BlockOwnerDeletion bool   `json:"blockOwnerDeletion"`
 }
 
-func (p replica) ready() bool {
+func (p deploymentPod) ready() bool {
 	_, ready := findCondition(p.Status.Conditions, "Ready", "True")
 	return ready
 }
 
 // replicaSet returns the name of the pod's only owner; "" = that is no ReplicaSet.
-func (p replica) replicaSet() string {
+func (p deploymentPod) replicaSet() string {
 	if owners := p.Metadata.OwnerReferences; len(owners) == 1 && owners[0].Kind == "ReplicaSet" {
 		return owners[0].Name
 	}
 	return ""
 }
 
-func (p replica) isSibling(other replica) bool {
+func (p deploymentPod) isSibling(other deploymentPod) bool {
 	return p.Metadata.Namespace == other.Metadata.Namespace && p.replicaSet() == other.replicaSet()
 }
 
@@ -96,8 +95,8 @@ type controller struct {
 	Status struct{ Conditions []condition }
 }
 
-// mayDouble reports whether a pod bears a replacement beside it, and whether that would go to another Node.
-func mayDouble(pod replica, set, deployment controller) bool {
+// mayRunTwice reports whether a pod bears a replacement beside it, and whether that would go to another Node.
+func mayRunTwice(pod deploymentPod, set, deployment controller) bool {
 	strategy := deployment.Spec.Strategy
 	if surge := string(strategy.RollingUpdate.MaxSurge); surge == "0" || surge == `"0%"` {
 		return false
@@ -119,15 +118,15 @@ const (
 )
 
 // progressOf judges the replacement of a pod on node by its ReplicaSet, and the pods that this has.
-func progressOf(set controller, siblings []replica, node string, now time.Time) progress {
+func progressOf(set controller, siblings []deploymentPod, node string, now time.Time) progress {
 	if len(siblings) < set.Spec.Replicas {
 		if _, refused := findCondition(set.Status.Conditions, "ReplicaFailure", "True"); refused { // as by a quota
 			return stuck
 		}
 		return starting
 	}
-	elsewhere := slices.DeleteFunc(slices.Clone(siblings), func(p replica) bool { return p.Spec.NodeName == node })
-	served := slices.ContainsFunc(elsewhere, replica.ready)
+	elsewhere := slices.DeleteFunc(slices.Clone(siblings), func(p deploymentPod) bool { return p.Spec.NodeName == node })
+	served := slices.ContainsFunc(elsewhere, deploymentPod.ready)
 	for _, pod := range elsewhere {
 		_, unschedulable := findCondition(pod.Status.Conditions, "PodScheduled", "False")
 		givenUp := unschedulable && (served || now.Sub(pod.Metadata.CreationTimestamp) > schedulingGrace)
@@ -135,7 +134,7 @@ func progressOf(set controller, siblings []replica, node string, now time.Time) 
 			return starting
 		}
 	}
-	if !served || slices.ContainsFunc(elsewhere, func(p replica) bool { return !p.ready() }) {
+	if !served || slices.ContainsFunc(elsewhere, func(p deploymentPod) bool { return !p.ready() }) {
 		return stuck
 	}
 	for _, pod := range siblings {
@@ -190,7 +189,7 @@ func (r replacer) start(ctx context.Context) (waiting []string, err error) {
 		return nil, err
 	}
 	// A replacement that has come to this Node despite the cordon is not replaced in turn.
-	controlled = slices.DeleteFunc(controlled, func(p replica) bool { return !p.ready() || slices.ContainsFunc(released, p.isSibling) })
+	controlled = slices.DeleteFunc(controlled, func(p deploymentPod) bool { return !p.ready() || slices.ContainsFunc(released, p.isSibling) })
 	for _, pod := range slices.Concat(controlled, released) {
 		var p progress
 		if pod.Metadata.Labels[releasedLabel] == "" {
@@ -228,14 +227,14 @@ func (r replacer) finish(ctx context.Context) error {
 	return err
 }
 
-func (r replacer) release(ctx context.Context, pod replica) (progress, error) {
+func (r replacer) release(ctx context.Context, pod deploymentPod) (progress, error) {
 	set, err := r.controller(ctx, pod, "replicasets", pod.replicaSet())
 	owners := set.Metadata.OwnerReferences
 	if err != nil || len(owners) != 1 || owners[0].Kind != "Deployment" {
 		return stuck, err
 	}
 	deployment, err := r.controller(ctx, pod, "deployments", owners[0].Name)
-	if err != nil || !mayDouble(pod, set, deployment) {
+	if err != nil || !mayRunTwice(pod, set, deployment) {
 		return stuck, err
 	}
 	// A second pod would satisfy any disruption budget, also one that is meant to hold a drain. So the budget is asked
@@ -249,18 +248,18 @@ func (r replacer) release(ctx context.Context, pod replica) (progress, error) {
 	return starting, nil
 }
 
-func (r replacer) progress(ctx context.Context, pod replica) (progress, error) {
+func (r replacer) progress(ctx context.Context, pod deploymentPod) (progress, error) {
 	set, setErr := r.controller(ctx, pod, "replicasets", pod.replicaSet())
 	siblings, podsErr := r.livePods(ctx, "/namespaces/"+pod.Metadata.Namespace, hashLabel+"="+pod.Metadata.Labels[releasedLabel], "")
 	if err := cmp.Or(setErr, podsErr); err != nil {
 		return stuck, err
 	}
-	siblings = slices.DeleteFunc(siblings, func(other replica) bool { return !pod.isSibling(other) })
+	siblings = slices.DeleteFunc(siblings, func(other deploymentPod) bool { return !pod.isSibling(other) })
 	return progressOf(set, siblings, r.node, time.Now()), nil
 }
 
 // relabel releases a pod or returns it, in one write.
-func (r replacer) relabel(ctx context.Context, pod replica, from, to string) error {
+func (r replacer) relabel(ctx context.Context, pod deploymentPod, from, to string) error {
 	meta := pod.Metadata
 	owner := meta.OwnerReferences[0]
 	owner.Controller = to == hashLabel
@@ -272,18 +271,18 @@ func (r replacer) relabel(ctx context.Context, pod replica, from, to string) err
 	return nil
 }
 
-func (r replacer) controller(ctx context.Context, pod replica, resource, name string) (c controller, err error) {
+func (r replacer) controller(ctx context.Context, pod deploymentPod, resource, name string) (c controller, err error) {
 	err = r.client.Get(ctx, "/apis/apps/v1/namespaces/"+pod.Metadata.Namespace+"/"+resource+"/"+name, &c)
 	return c, err
 }
 
-func (r replacer) localPods(ctx context.Context, label string) ([]replica, error) {
+func (r replacer) localPods(ctx context.Context, label string) ([]deploymentPod, error) {
 	return r.livePods(ctx, "", label, ",spec.nodeName="+r.node)
 }
 
 // livePods lists pods of ReplicaSets that have not ended and are not terminating.
-func (r replacer) livePods(ctx context.Context, scope, labels, moreFields string) ([]replica, error) {
-	var list struct{ Items []replica }
+func (r replacer) livePods(ctx context.Context, scope, labels, moreFields string) ([]deploymentPod, error) {
+	var list struct{ Items []deploymentPod }
 	err := r.client.Get(ctx, kube.CoreV1+scope+"/pods?labelSelector="+labels+"&fieldSelector=status.phase!=Failed,status.phase!=Succeeded"+moreFields, &list)
-	return slices.DeleteFunc(list.Items, func(p replica) bool { return p.Metadata.DeletionTimestamp != "" || p.replicaSet() == "" }), err
+	return slices.DeleteFunc(list.Items, func(p deploymentPod) bool { return p.Metadata.DeletionTimestamp != "" || p.replicaSet() == "" }), err
 }

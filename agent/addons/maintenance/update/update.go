@@ -49,19 +49,19 @@ func New(c *cluster.Directory, j *jobs.Runner, s *storage.Service, w *workloads.
 func (p *Planner) Orders() (out []api.Action) {
 	for _, verb := range []api.Verb{api.VerbUpdates, api.VerbUpdate, api.VerbReboot, api.VerbUpgrade} {
 		out = append(out, api.Action{Verb: verb, On: api.OnThisHost, Do: func(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
-			return p.order(ctx, o, d, time.Time{})
+			return p.handleOrder(ctx, o, d, time.Time{})
 		}})
 	}
 	return out
 }
 
-func (p *Planner) order(ctx context.Context, o api.Order, d api.Done, until time.Time) (api.Done, error) {
+func (p *Planner) handleOrder(ctx context.Context, o api.Order, d api.Done, until time.Time) (api.Done, error) {
 	o.DryRun = o.DryRun || o.Verb == api.VerbUpdates
 	busy := p.jobs.MayLead(ctx)
 	if busy != nil && o.Verb != api.VerbUpdates {
 		return d, busy
 	}
-	c, err := p.look(ctx, o.Verb == api.VerbUpdates || o.Verb == api.VerbUpdate)
+	c, err := p.gatherFacts(ctx, o.Verb == api.VerbUpdates || o.Verb == api.VerbUpdate)
 	if err != nil {
 		return d, err
 	}
@@ -118,8 +118,7 @@ func (p *Planner) findRelease(ctx context.Context, c plan.Cluster, spec api.Depl
 	return r, ""
 }
 
-// look asks all members for their facts.
-func (p *Planner) look(ctx context.Context, packages bool) (c plan.Cluster, err error) {
+func (p *Planner) gatherFacts(ctx context.Context, packages bool) (c plan.Cluster, err error) {
 	p.looking.Lock()
 	defer p.looking.Unlock()
 	if err := p.cluster.Arbiter.Await(ctx); err != nil {

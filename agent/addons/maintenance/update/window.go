@@ -16,7 +16,7 @@ const retryPause = 15 * time.Minute
 // Run does the unattended work until ctx ends.
 func (p *Planner) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	wg.Go(func() { p.keepCertificates(ctx) })
+	wg.Go(func() { p.renewCertificatesInTime(ctx) })
 	wg.Go(func() { p.guardCordon(ctx) })
 	p.updateInWindows(ctx)
 	wg.Wait()
@@ -35,7 +35,7 @@ func (p *Planner) updateInWindows(ctx context.Context) {
 		if last != nil && last.Verb == api.VerbUpdate && !last.Started.Before(begin) && !isRenewal(last) {
 			return rest
 		}
-		if _, err := p.order(ctx, api.Order{Verb: api.VerbUpdate, By: "the window@" + p.cluster.Config.Node}, api.Done{}, end); err != nil {
+		if _, err := p.handleOrder(ctx, api.Order{Verb: api.VerbUpdate, By: "the window@" + p.cluster.Config.Node}, api.Done{}, end); err != nil {
 			p.cluster.Log.Warn("the update of this window has not begun", "err", err)
 			return retryPause
 		}

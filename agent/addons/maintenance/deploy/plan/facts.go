@@ -212,8 +212,9 @@ func (c Cluster) withoutFormerMaster() Cluster {
 	return c
 }
 
-// bare reports whether a board has no unit of k3s.
-func (b *Board) bare() bool { return !b.ServerUnit && !b.AgentUnit }
+func (b *Board) hasNoK3s() bool { return !b.ServerUnit && !b.AgentUnit }
 
-// ours reports whether the k3s of a board is, or will be, one that a deployment brings.
-func (b *Board) ours() bool { return b.bare() || b.Marker != nil && b.Marker.Brought }
+// isInstalledByDeploy reports whether the k3s of a board is, or will be, one that a deployment brings.
+func (b *Board) isInstalledByDeploy() bool {
+	return b.hasNoK3s() || b.Marker != nil && b.Marker.Brought
+}

@@ -19,8 +19,8 @@ const (
 	neededDisk = 2000e6
 )
 
-// noNode returns why a board cannot run k3s at all; "" = it can. One that is a node already is not asked again.
-func (b *Board) noNode() string {
+// whyNoNode returns why a board cannot run k3s at all; "" = it can. One that is a node already is not asked again.
+func (b *Board) whyNoNode() string {
 	switch {
 	case b.Absent != "":
 		return b.Absent
@@ -28,14 +28,14 @@ func (b *Board) noNode() string {
 		return "it has " + b.Other + ", which is left alone"
 	case b.Marker != nil && b.Marker.Undoing:
 		return "it is half taken back: `sudo relevo deploy undo " + b.Node + "` finishes that"
-	case b.CA != "" && !b.bare() && b.Version != "":
+	case b.CA != "" && !b.hasNoK3s() && b.Version != "":
 		return ""
 	case b.Machine == "armv6l":
 		return "its processor is an ARMv6, for which there is no k3s"
 	case release.ArchOf(b.Machine) == "":
 		return "there is no k3s for its processor, " + b.Machine
 	case b.Memory < workerMemory:
-		return fmt.Sprintf("it has %s of memory, and k3s needs 512 MB", memory(b.Memory))
+		return fmt.Sprintf("it has %s of memory, and k3s needs 512 MB", nominalMemory(b.Memory))
 	case b.Volatile != "":
 		return b.Volatile
 	case b.Free < neededDisk && b.Version == "":
@@ -54,8 +54,8 @@ func (b *Board) noNode() string {
 		return "its clock " + off + ", so certificates would not hold: set it with `sudo timedatectl`"
 	}
 	for _, port := range b.Ports {
-		if port > 6443 && port != DefaultVXLANPort && b.bare() {
-			return portTaken(port)
+		if port > 6443 && port != DefaultVXLANPort && b.hasNoK3s() {
+			return describeTakenPort(port)
 		}
 	}
 	return ""
@@ -64,34 +64,34 @@ func (b *Board) noNode() string {
 // vxlanConflict returns why a board that gets k3s could not use the port of VXLAN that master chooses; "" = it could.
 func (b *Board) vxlanConflict(master *Board) string {
 	port := cmp.Or(master.VXLANPort, DefaultVXLANPort)
-	if b.bare() && (slices.Contains(b.UDPPorts, port) || port == DefaultVXLANPort && slices.Contains(b.Ports, port)) {
-		return portTaken(port)
+	if b.hasNoK3s() && (slices.Contains(b.UDPPorts, port) || port == DefaultVXLANPort && slices.Contains(b.Ports, port)) {
+		return describeTakenPort(port)
 	}
 	return ""
 }
 
-func portTaken(port int) string {
+func describeTakenPort(port int) string {
 	return fmt.Sprintf("another program has port %d, which k3s needs: `sudo ss -tulpn` there names it", port)
 }
 
-// noServer returns why a board that can be a node cannot run the server, too. master and vip may be unknown.
-func (b *Board) noServer(master *Board, vip netip.Addr) string {
+// whyNoServer returns why a board that can be a node cannot run the server, too. master and vip may be unknown.
+func (b *Board) whyNoServer(master *Board, vip netip.Addr) string {
 	switch {
 	case b.Memory < serverMemory:
-		return fmt.Sprintf("it has %s of memory, and a server needs 1 GB", memory(b.Memory))
-	case b.declinesCandidacy() != "":
-		return b.declinesCandidacy()
+		return fmt.Sprintf("it has %s of memory, and a server needs 1 GB", nominalMemory(b.Memory))
+	case b.whyDeclinesCandidacy() != "":
+		return b.whyDeclinesCandidacy()
 	case b.NoServer != "":
 		return b.NoServer
 	case slices.Contains(b.Ports, 6443) && !b.Server:
-		return portTaken(6443)
+		return describeTakenPort(6443)
 	case master == nil || master == b:
 		return ""
 	case !b.inNetworkOf(master, vip):
 		return "it is in another network than " + master.Node + ", so it could not take the virtual IP"
 	case b.Version != "" && master.Version != "" && b.Version != master.Version:
 		return fmt.Sprintf("it has k3s %s, and %s has %s: docs/k3s.md tells how to upgrade", b.Version, master.Node, master.Version)
-	case b.DataDir != master.DataDir && (!b.bare() || b.DataDir != defaultDataDir):
+	case b.DataDir != master.DataDir && (!b.hasNoK3s() || b.DataDir != defaultDataDir):
 		return fmt.Sprintf("its k3s keeps its data in %s, and that of %s in %s", b.DataDir, master.Node, master.DataDir)
 	}
 	return ""
@@ -106,8 +106,8 @@ func (b *Board) inNetworkOf(master *Board, vip netip.Addr) bool {
 	return slices.ContainsFunc(b.Networks, func(p netip.Prefix) bool { return p.Contains(vip) })
 }
 
-// foreign returns what a board has of a cluster other than the master's; "" = nothing. master nil = of any cluster.
-func (b *Board) foreign(master *Board, vip netip.Addr) string {
+// foreignCluster returns what a board has of a cluster other than the master's; "" = nothing. master nil = of any cluster.
+func (b *Board) foreignCluster(master *Board, vip netip.Addr) string {
 	const left = ", which is left alone"
 	atMaster := func() bool {
 		a, err := netip.ParseAddr(b.Joins)
@@ -116,7 +116,7 @@ func (b *Board) foreign(master *Board, vip netip.Addr) string {
 	switch {
 	case b.Server && !b.Candidate:
 		return "it has a k3s server with data of its own" + left + `: docs/k3s.md, "A host with a server of its own", tells how to put that away`
-	case b.CA != "" && (master == nil || b.CA != master.CA) && b.bare():
+	case b.CA != "" && (master == nil || b.CA != master.CA) && b.hasNoK3s():
 		return "it has what a k3s of another cluster left in " + b.DataDir + ": move that folder away"
 	case b.CA != "" && (master == nil || b.CA != master.CA), b.CA == "" && b.Joins != "" && !b.Marker.Half() && !atMaster():
 		return "it is an agent of another k3s cluster" + left + ": `sudo k3s-agent-uninstall.sh` there removes that, with its volumes"
@@ -127,7 +127,7 @@ func (b *Board) foreign(master *Board, vip netip.Addr) string {
 // warnings lists what a person should know of a board that gets k3s, or the role of a server.
 func (b *Board) warnings(server bool) (out []string) {
 	if server && b.Memory < largeMemory {
-		out = append(out, fmt.Sprintf("it has %s of memory, and k3s asks for 2 GB for a server: run little else on it", memory(b.Memory)))
+		out = append(out, fmt.Sprintf("it has %s of memory, and k3s asks for 2 GB for a server: run little else on it", nominalMemory(b.Memory)))
 	}
 	if server && b.Wireless {
 		out = append(out, "it is on Wi-Fi, which slows the API down: use a cable")
@@ -136,15 +136,15 @@ func (b *Board) warnings(server bool) (out []string) {
 		out = append(out, "it restarts, since k3s needs the memory cgroup; the old cmdline.txt is kept")
 	}
 	for _, port := range b.Ports {
-		if port < 1024 && b.bare() {
+		if port < 1024 && b.hasNoK3s() {
 			out = append(out, fmt.Sprintf("k3s's Traefik takes port %d from the program that has it, unless the master's config.yaml has `disable: [traefik]`", port))
 		}
 	}
 	return out
 }
 
-// memory names a size as the board was sold.
-func memory(bytes int64) string {
+// nominalMemory names a size as the board was sold.
+func nominalMemory(bytes int64) string {
 	sold := int64(64 << 20)
 	for sold < bytes {
 		sold *= 2
@@ -158,8 +158,7 @@ func memory(bytes int64) string {
 	return fmt.Sprintf("%d GB", sold>>30)
 }
 
-// better orders boards by their use as a server.
-func better(a, b *Board) int {
+func compareAsServer(a, b *Board) int {
 	rank := func(b *Board) []int64 {
 		is := func(yes bool) int64 {
 			if yes {

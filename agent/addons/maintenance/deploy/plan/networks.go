@@ -50,13 +50,13 @@ func (d *Draft) chooseNetworks() {
 }
 
 func (d *Draft) fitNetwork(n *clusterNetwork, isNew, set bool) {
-	if conflict := d.conflict(n.prefix, reachable); conflict != "" && isNew && !set {
+	if conflict := d.conflict(n.prefix, reachableNetworks); conflict != "" && isNew && !set {
 		if free := d.freeNetwork(); free.IsValid() {
 			n.replaces = fmt.Sprintf("k3s's default %s overlaps %s", n.prefix, conflict)
 			n.prefix = free
 		}
 	}
-	conflict := d.conflict(n.prefix, lans)
+	conflict := d.conflict(n.prefix, attachedNetworks)
 	switch {
 	case conflict == "":
 	case isNew:
@@ -66,9 +66,9 @@ func (d *Draft) fitNetwork(n *clusterNetwork, isNew, set bool) {
 	}
 }
 
-func lans(b *Board) []netip.Prefix { return b.Networks }
+func attachedNetworks(b *Board) []netip.Prefix { return b.Networks }
 
-func reachable(b *Board) []netip.Prefix { return slices.Concat(b.Networks, b.Routes) }
+func reachableNetworks(b *Board) []netip.Prefix { return slices.Concat(b.Networks, b.Routes) }
 
 // conflict names a network of a host that overlaps a prefix; "" = there is none.
 func (d *Draft) conflict(prefix netip.Prefix, networksOf func(*Board) []netip.Prefix) string {
@@ -94,7 +94,7 @@ func (d *Draft) freeNetwork() netip.Prefix {
 	}
 	for _, address := range candidates {
 		prefix := netip.PrefixFrom(netip.AddrFrom4(address), 16)
-		if d.conflict(prefix, reachable) == "" && !prefix.Overlaps(d.pods.prefix) && !prefix.Overlaps(d.services.prefix) {
+		if d.conflict(prefix, reachableNetworks) == "" && !prefix.Overlaps(d.pods.prefix) && !prefix.Overlaps(d.services.prefix) {
 			return prefix
 		}
 	}

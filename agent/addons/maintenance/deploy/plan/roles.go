@@ -30,9 +30,9 @@ type Draft struct {
 
 type role struct {
 	api.Role
-	why    string
-	chosen bool
-	apart  bool // the board gets no step
+	why             string
+	isChosenByOwner bool
+	getsNoSteps     bool // the board gets no step
 }
 
 // Cast gives each board its role.
@@ -48,7 +48,7 @@ func Cast(c Cluster, spec api.DeploySpec) *Draft {
 	if d.master != nil {
 		d.chooseVersionAndVIP()
 		d.chooseNetworks()
-		d.castOthers()
+		d.assignOtherRoles()
 	}
 	return d
 }
@@ -69,13 +69,13 @@ func (d *Draft) readFlags() {
 			case d.roles[node] != nil && d.roles[node].Role != f.role:
 				d.refuse("%s is named as %s and as %s: give it one role", node, d.roles[node].Role, f.role)
 			default:
-				d.roles[node] = &role{Role: f.role, why: "as asked", chosen: true}
+				d.roles[node] = &role{Role: f.role, why: "as asked", isChosenByOwner: true}
 			}
 		}
 	}
 }
 
-func (d *Draft) where(is func(*Board) bool) (out []*Board) {
+func (d *Draft) boardsWhere(is func(*Board) bool) (out []*Board) {
 	for i := range d.Boards {
 		if is(&d.Boards[i]) {
 			out = append(out, &d.Boards[i])
@@ -84,7 +84,7 @@ func (d *Draft) where(is func(*Board) bool) (out []*Board) {
 	return out
 }
 
-func (d *Draft) asked(b *Board, r api.Role) bool {
+func (d *Draft) hasRole(b *Board, r api.Role) bool {
 	return d.roles[b.Node] != nil && d.roles[b.Node].Role == r
 }
 
@@ -93,20 +93,20 @@ func (d *Draft) asked(b *Board, r api.Role) bool {
 func (d *Draft) mayPromote(b *Board) bool {
 	deployed := slices.ContainsFunc(d.Boards, func(o Board) bool { return !o.Member && o.Marker != nil && o.Marker.Whole })
 	r := d.roles[b.Node]
-	named := r != nil && r.chosen && (r.Role == api.RoleMaster || r.Role == api.RoleStandby)
+	named := r != nil && r.isChosenByOwner && (r.Role == api.RoleMaster || r.Role == api.RoleStandby)
 	return !b.Member || !deployed || named
 }
 
-func (b *Board) halfMaster() bool { return b.Marker.Half() && b.Marker.Role == api.RoleMaster }
+func (b *Board) isUnfinishedMaster() bool { return b.Marker.Half() && b.Marker.Role == api.RoleMaster }
 
-// pinned reports whether a person has said in an earlier run that a board runs no server.
-func (b *Board) pinned() bool {
+// isPinnedToNoServer reports whether a person has said in an earlier run that a board runs no server.
+func (b *Board) isPinnedToNoServer() bool {
 	return b.Marker != nil && b.Marker.Chosen && (b.Marker.Role == api.RoleWorker || b.Marker.Role == api.RoleVoter)
 }
 
 // findMaster finds the board whose k3s is the cluster, or else the best for a new one.
 func (d *Draft) findMaster() {
-	asked := d.where(func(b *Board) bool { return d.asked(b, api.RoleMaster) })
+	asked := d.boardsWhere(func(b *Board) bool { return d.hasRole(b, api.RoleMaster) })
 	m, why := d.board(d.Master), "it is the master"
 	if d.Master == "" {
 		m, why = d.firstMaster(asked)
@@ -119,19 +119,19 @@ func (d *Draft) findMaster() {
 		d.refuse("the master, %s, is needed: %s", m.Node, m.Absent)
 	case m.Other != "":
 		d.refuse("%s has %s, which is left alone: correct that, or add standbys by hand as docs/install.md tells", m.Node, m.Other)
-	case m.noNode() != "" || !m.Candidate && m.noServer(nil, netip.Addr{}) != "":
-		d.refuse("%s cannot be the master: %s", m.Node, cmp.Or(m.noNode(), m.noServer(nil, netip.Addr{})))
+	case m.whyNoNode() != "" || !m.Candidate && m.whyNoServer(nil, netip.Addr{}) != "":
+		d.refuse("%s cannot be the master: %s", m.Node, cmp.Or(m.whyNoNode(), m.whyNoServer(nil, netip.Addr{})))
 	case m.vxlanConflict(m) != "":
 		d.refuse("%s cannot be the master: %s", m.Node, m.vxlanConflict(m))
 	case m.Candidate && !m.VIP.IsValid():
 		d.refuse("%s has no virtual IP, so agents would not find the next master: set candidate.vip "+api.InConfig, m.Node)
-	case !m.Server && !m.Candidate && m.foreign(nil, netip.Addr{}) != "":
-		d.refuse("%s cannot be the master: %s", m.Node, m.foreign(nil, netip.Addr{}))
+	case !m.Server && !m.Candidate && m.foreignCluster(nil, netip.Addr{}) != "":
+		d.refuse("%s cannot be the master: %s", m.Node, m.foreignCluster(nil, netip.Addr{}))
 	case !d.mayPromote(m):
 		d.refuse("%s would be the master, which has all keys of the cluster: confirm that with --master %[1]s", m.Node)
 	case len(asked) > 0 && asked[0] != m:
 		d.refuse("%s is the master already: leave --master out; `sudo relevo switchover %s` moves it afterwards", m.Node, asked[0].Node)
-	case d.roles[m.Node] != nil && !d.asked(m, api.RoleMaster) && (d.Master == "" || !d.asked(m, api.RoleStandby)):
+	case d.roles[m.Node] != nil && !d.hasRole(m, api.RoleMaster) && (d.Master == "" || !d.hasRole(m, api.RoleStandby)):
 		d.refuse("%s has the cluster's data, so it is the master: give it no other role", m.Node)
 	default:
 		d.master = m
@@ -141,13 +141,13 @@ func (d *Draft) findMaster() {
 
 func (d *Draft) firstMaster(asked []*Board) (*Board, string) {
 	// A board that is away may have begun a server, and a second one would be another cluster.
-	for _, b := range d.where(func(b *Board) bool { return b.Silent }) {
+	for _, b := range d.boardsWhere(func(b *Board) bool { return b.Silent }) {
 		d.refuse("%s may have a Kubernetes already, and %s: switch it on, or take it out with `sudo relevo remove %[1]s`", b.Node, b.Absent)
 	}
-	begun := d.where(func(b *Board) bool { return b.Candidate || b.Standby || b.halfMaster() })
-	servers := d.where(func(b *Board) bool { return b.Server && b.Other == "" })
+	begun := d.boardsWhere(func(b *Board) bool { return b.Candidate || b.Standby || b.isUnfinishedMaster() })
+	servers := d.boardsWhere(func(b *Board) bool { return b.Server && b.Other == "" })
 	switch {
-	case len(begun) > 1 || len(begun) == 1 && d.Served && !begun[0].halfMaster():
+	case len(begun) > 1 || len(begun) == 1 && d.Served && !begun[0].isUnfinishedMaster():
 		d.refuse("the cluster has candidates and no master at the moment: `relevo status` tells what to do")
 		return nil, ""
 	case len(begun) == 1:
@@ -160,25 +160,27 @@ func (d *Draft) firstMaster(asked []*Board) (*Board, string) {
 	case len(servers) == 1:
 		return servers[0], "it has the k3s server"
 	}
-	fit := d.where(func(b *Board) bool { return d.roles[b.Node] == nil && !b.pinned() && d.noFirstMaster(b) == "" })
-	slices.SortStableFunc(fit, better)
+	fit := d.boardsWhere(func(b *Board) bool {
+		return d.roles[b.Node] == nil && !b.isPinnedToNoServer() && d.whyNoFirstMaster(b) == ""
+	})
+	slices.SortStableFunc(fit, compareAsServer)
 	if len(fit) == 0 {
 		return nil, ""
 	}
 	if i := slices.IndexFunc(fit, func(b *Board) bool { return len(b.Settings) > 0 }); i >= 0 {
 		return fit[i], "its config.yaml has settings for the cluster"
 	}
-	return fit[0], "it has " + memory(fit[0].Memory) + " of memory, and no host is better suited"
+	return fit[0], "it has " + nominalMemory(fit[0].Memory) + " of memory, and no host is better suited"
 }
 
-func (d *Draft) noFirstMaster(b *Board) string {
-	return cmp.Or(b.noNode(), b.vxlanConflict(b), b.foreign(nil, netip.Addr{}), b.noServer(nil, netip.Addr{}))
+func (d *Draft) whyNoFirstMaster(b *Board) string {
+	return cmp.Or(b.whyNoNode(), b.vxlanConflict(b), b.foreignCluster(nil, netip.Addr{}), b.whyNoServer(nil, netip.Addr{}))
 }
 
 func (d *Draft) whyNoMaster() string {
 	var why []string
-	for _, b := range d.where(func(*Board) bool { return true }) {
-		why = append(why, b.Node+": "+cmp.Or(d.noFirstMaster(b), "it was given another role"))
+	for _, b := range d.boardsWhere(func(*Board) bool { return true }) {
+		why = append(why, b.Node+": "+cmp.Or(d.whyNoFirstMaster(b), "it was given another role"))
 	}
 	return strings.Join(why, "; ")
 }
@@ -218,13 +220,13 @@ func (d *Draft) chooseVersionAndVIP() {
 	}
 }
 
-// noK3s returns why a board other than the master gets no part in its cluster.
-func (d *Draft) noK3s(b *Board) string {
+// whyNoK3s returns why a board other than the master gets no part in its cluster.
+func (d *Draft) whyNoK3s(b *Board) string {
 	m := d.master
-	if why := cmp.Or(b.noNode(), b.vxlanConflict(m), b.foreign(m, d.vip)); why != "" || b.CA != "" {
+	if why := cmp.Or(b.whyNoNode(), b.vxlanConflict(m), b.foreignCluster(m, d.vip)); why != "" || b.CA != "" {
 		return why
 	}
-	sameName := d.where(func(o *Board) bool { return o != b && o.Name == b.Name && (o.CA != "" || o == m || o.Node < b.Node) })
+	sameName := d.boardsWhere(func(o *Board) bool { return o != b && o.Name == b.Name && (o.CA != "" || o == m || o.Node < b.Node) })
 	switch {
 	case b.Version != "" && b.Version != m.Version:
 		return fmt.Sprintf("it has k3s %s, which is left alone, and is not the master's: remove that program", b.Version)
@@ -234,24 +236,24 @@ func (d *Draft) noK3s(b *Board) string {
 	return ""
 }
 
-// replaces reports whether a board has the name of a Node and lacks its password, as one with a new card does.
-func (d *Draft) replaces(b *Board) bool {
+// replacesNode reports whether a board has the name of a Node and lacks its password, as one with a new card does.
+func (d *Draft) replacesNode(b *Board) bool {
 	m := d.master
 	return b != m && b.CA == "" && !b.Password && m.API != nil && slices.Contains(m.API.Nodes, b.Name)
 }
 
-func (d *Draft) castOthers() {
+func (d *Draft) assignOtherRoles() {
 	var open []*Board
 	standbys := 0
-	for _, b := range d.where(func(b *Board) bool { return b != d.master }) {
-		r := d.cast(b)
+	for _, b := range d.boardsWhere(func(b *Board) bool { return b != d.master }) {
+		r := d.initialRole(b)
 		if d.roles[b.Node] = r; r.Role == api.RoleStandby {
 			standbys++
 		} else if r.why == "" {
 			open = append(open, b)
 		}
 	}
-	slices.SortStableFunc(open, better)
+	slices.SortStableFunc(open, compareAsServer)
 	for _, b := range open {
 		switch r := d.roles[b.Node]; {
 		case len(d.spec.Standbys) > 0:
@@ -259,40 +261,40 @@ func (d *Draft) castOthers() {
 		case standbys >= wantedStandbys:
 			r.why = "two standbys are enough; --standby makes it another"
 		case standbys > 0 && b.Memory < largeMemory:
-			r.why = "it has " + memory(b.Memory) + " of memory, and a server should have 2 GB"
+			r.why = "it has " + nominalMemory(b.Memory) + " of memory, and a server should have 2 GB"
 		default:
-			r.Role, r.why = api.RoleStandby, "it has "+memory(b.Memory)+" of memory"
+			r.Role, r.why = api.RoleStandby, "it has "+nominalMemory(b.Memory)+" of memory"
 			standbys++
 		}
 	}
 }
 
-// cast returns the role of a board as far as it does not depend on the others. A worker without a reason could be a standby.
-func (d *Draft) cast(b *Board) *role {
+// initialRole returns the role of a board as far as it does not depend on the others. A worker without a reason could be a standby.
+func (d *Draft) initialRole(b *Board) *role {
 	r := d.roles[b.Node]
-	isCandidate := b.Candidate && b.Other == "" && b.noNode() == "" && d.mayPromote(b)
+	isCandidate := b.Candidate && b.Other == "" && b.whyNoNode() == "" && d.mayPromote(b)
 	if isCandidate || (b.Standby && b.Absent != "") {
 		if r != nil && r.Role != api.RoleStandby {
 			d.refuse("%s is a standby, and this command takes nothing away: `sudo relevo deploy undo %[1]s` does", b.Node)
 		}
-		return &role{Role: api.RoleStandby, why: cmp.Or(b.Absent, "it is one already"), apart: b.Absent != ""}
+		return &role{Role: api.RoleStandby, why: cmp.Or(b.Absent, "it is one already"), getsNoSteps: b.Absent != ""}
 	}
-	noK3s, noServer := d.noK3s(b), b.noServer(d.master, d.vip)
+	noK3s, noServer := d.whyNoK3s(b), b.whyNoServer(d.master, d.vip)
 	switch m := b.Marker; {
-	case r == nil && noK3s == "" && b.pinned():
-		r = &role{Role: m.Role, why: "as asked in an earlier run", chosen: true}
+	case r == nil && noK3s == "" && b.isPinnedToNoServer():
+		r = &role{Role: m.Role, why: "as asked in an earlier run", isChosenByOwner: true}
 	case r == nil && m.Half() && noK3s+noServer == "" && m.Role == api.RoleStandby && d.mayPromote(b):
-		r = &role{Role: m.Role, why: "an earlier run has begun with it", chosen: m.Chosen}
+		r = &role{Role: m.Role, why: "an earlier run has begun with it", isChosenByOwner: m.Chosen}
 	case r == nil && noK3s != "":
-		r = &role{Role: api.RoleVoter, why: noK3s, apart: true}
+		r = &role{Role: api.RoleVoter, why: noK3s, getsNoSteps: true}
 	case r == nil && noServer == "" && !d.mayPromote(b):
 		r = &role{Role: api.RoleWorker, why: "a standby has all keys of the cluster: --standby " + b.Node + " makes it one"}
 	case r == nil:
 		r = &role{Role: api.RoleWorker, why: noServer}
-	case r.Role == api.RoleVoter && noK3s == "" && !b.bare():
+	case r.Role == api.RoleVoter && noK3s == "" && !b.hasNoK3s():
 		d.refuse("%s has k3s, and this command takes nothing away: `sudo relevo deploy undo %[1]s` does", b.Node)
 	case r.Role == api.RoleVoter:
-		r.apart = b.Absent != "" || b.Marker != nil && b.Marker.Role != api.RoleVoter
+		r.getsNoSteps = b.Absent != "" || b.Marker != nil && b.Marker.Role != api.RoleVoter
 	case noK3s != "" || r.Role == api.RoleStandby && noServer != "":
 		d.refuse("%s cannot be a %s: %s", b.Node, r.Role, cmp.Or(noK3s, noServer))
 	}

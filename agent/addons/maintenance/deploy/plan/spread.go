@@ -21,7 +21,7 @@ func (d *Draft) addSpread(j *jobs.Builder) {
 	switch server := d.master.API; {
 	case server != nil:
 		now = server.Spread
-	case !d.lacks(d.master), d.master.Server && !d.master.Marker.Half(): // an earlier choice is unknown
+	case !d.needsChange(d.master), d.master.Server && !d.master.Marker.Half(): // an earlier choice is unknown
 		if d.spec.Spread != nil {
 			j.Obstacles = append(j.Obstacles, "--spread needs a running k3s on "+d.master.Node+": `relevo status` shows what it has")
 		}
@@ -35,7 +35,7 @@ func (d *Draft) addSpread(j *jobs.Builder) {
 	case now.On && on:
 		j.Warnings = append(j.Warnings, now.Exceptions...)
 		return
-	case now.Chosen && on == now.On, on && len(d.where(d.serves)) < 2:
+	case now.Chosen && on == now.On, on && len(d.boardsWhere(d.runsServer)) < 2:
 		return
 	case on:
 		j.Warnings = append(j.Warnings, spreadOffer)

@@ -39,25 +39,25 @@ func (d *Draft) Refuse(why string) { d.refuse("%s", why) }
 
 func (d *Draft) runsK3s(b *Board) bool {
 	r := d.roles[b.Node]
-	return r != nil && !r.apart && r.Role != api.RoleVoter
+	return r != nil && !r.getsNoSteps && r.Role != api.RoleVoter
 }
 
-func (d *Draft) serves(b *Board) bool { return d.runsK3s(b) && !d.asked(b, api.RoleWorker) }
+func (d *Draft) runsServer(b *Board) bool { return d.runsK3s(b) && !d.hasRole(b, api.RoleWorker) }
 
-func (d *Draft) needsPromotion(b *Board) bool { return b.Member && d.serves(b) }
+func (d *Draft) needsPromotion(b *Board) bool { return b.Member && d.runsServer(b) }
 
 func (d *Draft) lacksProgram(b *Board) bool { return d.runsK3s(b) && b.Version == "" }
 
 func (d *Draft) arches() (out []release.Arch) {
-	for _, b := range d.where(d.lacksProgram) {
+	for _, b := range d.boardsWhere(d.lacksProgram) {
 		out = append(out, release.ArchOf(b.Machine))
 	}
 	slices.Sort(out)
 	return slices.Compact(out)
 }
 
-// lacks reports whether a board is not yet all that its role asks for.
-func (d *Draft) lacks(b *Board) bool {
+// needsChange reports whether a board is not yet all that its role asks for.
+func (d *Draft) needsChange(b *Board) bool {
 	_, byName := netip.ParseAddr(b.Joins) // a name may lead to the virtual IP
 	joinsVIP := b.Joins != "" && (byName != nil || b.Joins == d.vip.String())
 	switch {
@@ -65,13 +65,13 @@ func (d *Draft) lacks(b *Board) bool {
 		return false
 	case b.Marker.Half() || b.Version == "" || !b.AgentUnit || !joinsVIP:
 		return true
-	case !d.serves(b):
+	case !d.runsServer(b):
 		return false
 	}
-	return !b.Candidate || !b.ServerUnit || b == d.master && !d.advertises()
+	return !b.Candidate || !b.ServerUnit || b == d.master && !d.advertisesVIP()
 }
 
-func (d *Draft) advertises() bool {
+func (d *Draft) advertisesVIP() bool {
 	return d.master.API != nil && slices.Equal(d.master.API.Advertised, []netip.Addr{d.vip})
 }
 
@@ -96,8 +96,8 @@ func (d *Draft) Job(files Release, vip netip.Prefix) api.Job {
 		j.Version = release.Version(d.version)
 	}
 	j.PodNetwork, j.ServiceNetwork = d.pods.String(), d.services.String()
-	for _, b := range d.where(func(b *Board) bool { return d.serves(b) && !b.Candidate }) {
-		j.Obstacles = append(j.Obstacles, b.contradictions(vip)...)
+	for _, b := range d.boardsWhere(func(b *Board) bool { return d.runsServer(b) && !b.Candidate }) {
+		j.Obstacles = append(j.Obstacles, b.conflictingDropIns(vip)...)
 	}
 	d.addSteps(j, vip)
 	d.describe(j, files)
@@ -105,10 +105,10 @@ func (d *Draft) Job(files Release, vip netip.Prefix) api.Job {
 }
 
 func (d *Draft) addSteps(j *jobs.Builder, vip netip.Prefix) {
-	m, changed := d.master, d.where(d.lacks)
+	m, changed := d.master, d.boardsWhere(d.needsChange)
 	args := func(b *Board) Args {
 		r := d.roles[b.Node]
-		return Args{Role: r.Role, Chosen: r.chosen, Name: b.Name, Bare: b.bare(), Boot: b.Boot, Version: j.Version, Giver: d.Here, VIP: vip, Port: m.Port,
+		return Args{Role: r.Role, Chosen: r.isChosenByOwner, Name: b.Name, Bare: b.hasNoK3s(), Boot: b.Boot, Version: j.Version, Giver: d.Here, VIP: vip, Port: m.Port,
 			DataDir: m.DataDir, First: b == m && d.Master == "", Source: api.K3sSource{Proxy: d.spec.Proxy, NoProxy: d.spec.NoProxy},
 			Pods: d.pods.override(), Services: d.services.override()}
 	}
@@ -124,11 +124,11 @@ func (d *Draft) addSteps(j *jobs.Builder, vip netip.Prefix) {
 		}
 	}
 	others := slices.DeleteFunc(slices.Clone(changed), func(b *Board) bool { return b == m })
-	standbys := slices.DeleteFunc(slices.Clone(others), func(b *Board) bool { return !d.serves(b) })
+	standbys := slices.DeleteFunc(slices.Clone(others), func(b *Board) bool { return !d.runsServer(b) })
 	// A choice is noted on its board, so that the next run keeps to it.
-	marked := d.where(func(b *Board) bool {
+	marked := d.boardsWhere(func(b *Board) bool {
 		r := d.roles[b.Node]
-		return d.lacks(b) || r.chosen && !r.apart && r.Role != api.RoleStandby && (b.Marker == nil || !b.Marker.Chosen || !b.Marker.Whole)
+		return d.needsChange(b) || r.isChosenByOwner && !r.getsNoSteps && r.Role != api.RoleStandby && (b.Marker == nil || !b.Marker.Chosen || !b.Marker.Whole)
 	})
 
 	// No board changes before all have their files.
@@ -137,12 +137,12 @@ func (d *Draft) addSteps(j *jobs.Builder, vip netip.Prefix) {
 	}
 	each(changed, func(b *Board) []string { return when(d.lacksProgram(b) && b.Node != d.Here, Fetch) })
 	j.Next()
-	for _, b := range d.where(d.needsPromotion) {
+	for _, b := range d.boardsWhere(d.needsPromotion) {
 		j.Add(d.Here, Args{Promoted: b.Node}, Promote)
 	}
-	each(others, func(b *Board) []string { return when(d.replaces(b), Reclaim) })
+	each(others, func(b *Board) []string { return when(d.replacesNode(b), Reclaim) })
 	for _, b := range others {
-		if d.replaces(b) {
+		if d.replacesNode(b) {
 			j.Warnings = append(j.Warnings, b.Node+" takes the place of the Node "+b.Name+", which is made anew: set its labels and taints again")
 		}
 	}
@@ -151,10 +151,10 @@ func (d *Draft) addSteps(j *jobs.Builder, vip netip.Prefix) {
 	inTurn(changed, func(b *Board) []string { return when(b.Cgroup == CgroupOff && b.Node != d.Here, Cgroup) })
 	inTurn(changed, func(b *Board) []string { return when(b.Cgroup == CgroupOff && b.Node == d.Here, Cgroup) })
 	each(changed, always(Program))
-	if d.lacks(m) && m.ours() {
+	if d.needsChange(m) && m.isInstalledByDeploy() {
 		inTurn([]*Board{m}, always(Units, Start, Candidate, Join))
-	} else if d.lacks(m) { // a server that runs must not send its agents to an address that nobody has yet
-		inTurn([]*Board{m}, always(slices.Concat(when(!m.Server || m.Candidate && (!m.ServerUnit || m.Version == ""), Units, Start), []string{Candidate, Units}, when(!d.advertises(), Advertise), []string{Join})...))
+	} else if d.needsChange(m) { // a server that runs must not send its agents to an address that nobody has yet
+		inTurn([]*Board{m}, always(slices.Concat(when(!m.Server || m.Candidate && (!m.ServerUnit || m.Version == ""), Units, Start), []string{Candidate, Units}, when(!d.advertisesVIP(), Advertise), []string{Join})...))
 	}
 	each(others, always(Units, Join))
 	each(changed, always(Node))
@@ -190,12 +190,12 @@ func (d *Draft) describe(j *jobs.Builder, files Release) {
 	}
 	order := []api.Role{api.RoleMaster, api.RoleStandby, api.RoleWorker, api.RoleVoter}
 	for _, role := range order {
-		for _, b := range d.where(func(b *Board) bool { return d.asked(b, role) }) {
+		for _, b := range d.boardsWhere(func(b *Board) bool { return d.hasRole(b, role) }) {
 			out := api.JobBoard{Node: b.Node, Role: role, Why: d.roles[b.Node].why, Promoted: d.needsPromotion(b)}
-			if d.lacks(b) {
-				out.Warnings = b.warnings(d.serves(b))
+			if d.needsChange(b) {
+				out.Warnings = b.warnings(d.runsServer(b))
 			}
-			if d.lacks(b) && b != d.master && len(b.Settings) > 0 {
+			if d.needsChange(b) && b != d.master && len(b.Settings) > 0 {
 				out.Warnings = append(out.Warnings, "its config.yaml has "+strings.Join(b.Settings, ", ")+", and only the master's settings count for the cluster: a worker drops them, and a standby with other values is not ready")
 			}
 			if out.Promoted {
@@ -207,7 +207,7 @@ func (d *Draft) describe(j *jobs.Builder, files Release) {
 			if has(b.Node, Advertise) {
 				out.Warnings = append(out.Warnings, "its k3s restarts for the virtual IP: the API is away for those seconds, and pods go on")
 			}
-			if has(b.Node, Join) && b != d.master && !b.ours() {
+			if has(b.Node, Join) && b != d.master && !b.isInstalledByDeploy() {
 				out.Warnings = append(out.Warnings, "its k3s agent restarts, and pods go on")
 			}
 			j.Boards = append(j.Boards, out)
@@ -218,7 +218,7 @@ func (d *Draft) describe(j *jobs.Builder, files Release) {
 			j.Warnings = append(j.Warnings, fmt.Sprintf(format, args...))
 		}
 	}
-	standbys := len(d.where(func(b *Board) bool { return d.asked(b, api.RoleStandby) }))
+	standbys := len(d.boardsWhere(func(b *Board) bool { return d.hasRole(b, api.RoleStandby) }))
 	for _, n := range []clusterNetwork{d.pods, d.services} {
 		warn(n.replaces != "", "the %s is %s, because %s", n.name, n.prefix, n.replaces)
 	}

@@ -25,7 +25,7 @@ func Undo(c Cluster, node string) api.Job {
 		j.Warnings = []string{nothingToUndo(b)}
 		return j.Seal()
 	}
-	if why := noUndo(c, b, rest); why != "" {
+	if why := whyNoUndo(c, b, rest); why != "" {
 		j.Obstacles = []string{why}
 		return j.Seal()
 	}
@@ -64,7 +64,7 @@ func nothingToUndo(b *Board) string {
 		", so there is nothing to take back: k3s's own scripts in /usr/local/bin remove a k3s"
 }
 
-func noUndo(c Cluster, b *Board, rest []Board) string {
+func whyNoUndo(c Cluster, b *Board, rest []Board) string {
 	m, master := b.Marker, c.board(c.Master)
 	// Without a master, any copy may be the one with the newest data.
 	hasData := c.Master == b.Node || c.Master == "" && (b.Candidate || b.Server)
@@ -73,8 +73,8 @@ func noUndo(c Cluster, b *Board, rest []Board) string {
 		return b.Node + " cannot be taken back: " + b.Absent + "; if it is gone for good, `sudo relevo remove " + b.Node + "`"
 	case !wasDeployed(b):
 		return nothingToUndo(b)
-	case m.Candidate && b.Candidate && b.staysCandidate() != "":
-		return b.staysCandidate()
+	case m.Candidate && b.Candidate && b.whyStaysCandidate() != "":
+		return b.whyStaysCandidate()
 	case m.Undoing:
 		return ""
 	case b.Other != "" || master != nil && b.CA != "" && master.CA != "" && b.CA != master.CA:

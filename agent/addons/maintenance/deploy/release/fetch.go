@@ -49,21 +49,22 @@ const (
 	maxTries   = 5 // in a row without a new byte
 )
 
-// final marks an error that another try does not cure.
-type final struct{ error }
+type permanentError struct{ error }
 
-func (f final) Unwrap() error { return f.error }
+func (f permanentError) Unwrap() error { return f.error }
 
-func lasting(err error) bool { return errors.As(err, new(final)) || errors.Is(err, fs.ErrNotExist) }
+func isPermanent(err error) bool {
+	return errors.As(err, new(permanentError)) || errors.Is(err, fs.ErrNotExist)
+}
 
-// persist repeats try while it gets further, and a few times when it does not.
-func persist(ctx context.Context, try func() (further bool, err error)) error {
+// retry repeats try while it gets further, and a few times when it does not.
+func retry(ctx context.Context, try func() (further bool, err error)) error {
 	for failures := 0; ; failures++ {
 		further, err := try()
 		if further {
 			failures = 0
 		}
-		if err == nil || lasting(err) || failures == maxTries-1 || !wait.For(ctx, time.Second<<failures/2) {
+		if err == nil || isPermanent(err) || failures == maxTries-1 || !wait.For(ctx, time.Second<<failures/2) {
 			return err
 		}
 	}
@@ -72,7 +73,7 @@ func persist(ctx context.Context, try func() (further bool, err error)) error {
 func readSums(ctx context.Context, src Source, arch Arch) (text []byte, sums map[string]string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, stallLimit)
 	defer cancel()
-	err = persist(ctx, func() (bool, error) {
+	err = retry(ctx, func() (bool, error) {
 		f, err := src.Open(ctx, arch.Sums(), 0)
 		if err != nil {
 			return false, err
@@ -82,7 +83,7 @@ func readSums(ctx context.Context, src Source, arch Arch) (text []byte, sums map
 		return false, err
 	})
 	if err != nil {
-		return nil, nil, explain(src, arch, arch.Sums(), err)
+		return nil, nil, describeSourceError(src, arch, arch.Sums(), err)
 	}
 	if sums, err = parseSums(arch.Sums(), text); err == nil && sums[arch.Program()] == "" {
 		err = fmt.Errorf("%s has no sum for %s: it may be that of another architecture", arch.Sums(), arch.Program())
@@ -93,7 +94,7 @@ func readSums(ctx context.Context, src Source, arch Arch) (text []byte, sums map
 	return text, sums, nil
 }
 
-func explain(src Source, arch Arch, name string, err error) error {
+func describeSourceError(src Source, arch Arch, name string, err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s has no %s, which hosts with %s need: check the version, or get the files with `relevo deploy k3s --download-to FOLDER --arch %[3]s`", src, name, arch)
 	}
@@ -113,10 +114,10 @@ func Check(ctx context.Context, src Source, arch Arch) (images bool, err error) 
 		}
 		return err
 	}
-	if err := has(arch.Program()); lasting(err) { // Fetch gets over the others
-		return false, explain(src, arch, arch.Program(), err)
+	if err := has(arch.Program()); isPermanent(err) { // Fetch gets over the others
+		return false, describeSourceError(src, arch, arch.Program(), err)
 	}
-	return slices.ContainsFunc(arch.Images(), func(name string) bool { return sums[name] != "" && !lasting(has(name)) }), nil
+	return slices.ContainsFunc(arch.Images(), func(name string) bool { return sums[name] != "" && !isPermanent(has(name)) }), nil
 }
 
 // Fetch brings the sums, the program and, if the source has them, the images into dir. It goes on where an earlier
@@ -130,10 +131,10 @@ func Fetch(ctx context.Context, src Source, arch Arch, dir string, p Progress) e
 		err = durable.Replace(filepath.Join(dir, arch.Sums()), text, 0o644)
 	}
 	if err != nil {
-		return unwritable(dir, err)
+		return permanentWriteError(dir, err)
 	}
 	if err := fetch(ctx, src, filepath.Join(dir, arch.Program()), sums[arch.Program()], p); err != nil {
-		return explain(src, arch, arch.Program(), err)
+		return describeSourceError(src, arch, arch.Program(), err)
 	}
 	for _, name := range arch.Images() {
 		if sums[name] == "" {
@@ -142,18 +143,18 @@ func Fetch(ctx context.Context, src Source, arch Arch, dir string, p Progress) e
 		if err := fetch(ctx, src, filepath.Join(dir, name), sums[name], p); err == nil {
 			break
 		} else if !errors.Is(err, fs.ErrNotExist) {
-			return explain(src, arch, name, err)
+			return describeSourceError(src, arch, name, err)
 		}
 	}
 	return nil
 }
 
-func unwritable(dir string, err error) error {
+func permanentWriteError(dir string, err error) error {
 	// The bare cause lacks the names of temporary files, and is never taken for a file that the source lacks.
 	if cause, ok := errors.AsType[syscall.Errno](err); ok {
-		return final{fmt.Errorf("write to %s: %v: make room there, or check that disk", dir, cause)}
+		return permanentError{fmt.Errorf("write to %s: %v: make room there, or check that disk", dir, cause)}
 	}
-	return final{err}
+	return permanentError{err}
 }
 
 // hasSum reports whether a file is there with a sum.
@@ -178,8 +179,8 @@ func fetch(ctx context.Context, src Source, path, sum string, p Progress) error 
 	part := path + ".part"
 	for again := true; !hasSum(part, sum); again = false {
 		pieces := false
-		err := persist(ctx, func() (bool, error) {
-			from, to, err := transfer(ctx, src, filepath.Base(path), part, p)
+		err := retry(ctx, func() (bool, error) {
+			from, to, err := resumeDownload(ctx, src, filepath.Base(path), part, p)
 			pieces = pieces || from > 0
 			return to > from, err
 		})
@@ -195,13 +196,13 @@ func fetch(ctx context.Context, src Source, path, sum string, p Progress) error 
 		}
 	}
 	if err := errors.Join(durable.Sync(part), durable.Rename(part, path)); err != nil {
-		return unwritable(filepath.Dir(path), err)
+		return permanentWriteError(filepath.Dir(path), err)
 	}
 	return nil
 }
 
-// transfer adds to the file part what it lacks. It returns how long that was before, and how far it got.
-func transfer(ctx context.Context, src Source, name, part string, p Progress) (from, to int64, err error) {
+// resumeDownload adds to the file part what it lacks. It returns how long that was before, and how far it got.
+func resumeDownload(ctx context.Context, src Source, name, part string, p Progress) (from, to int64, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stall := time.AfterFunc(stallLimit, func() { cancel(fmt.Errorf("nothing has arrived for %v", stallLimit)) })
@@ -221,17 +222,17 @@ func transfer(ctx context.Context, src Source, name, part string, p Progress) (f
 		err = out.Truncate(in.Offset)
 	}
 	if err != nil {
-		return from, 0, unwritable(dir, err)
+		return from, 0, permanentWriteError(dir, err)
 	}
 	buffer := make([]byte, 256<<10)
 	for to = in.Offset; ; {
 		n, err := in.Read(buffer)
 		stall.Reset(stallLimit)
-		if err := room(dir, max(in.Size, to+int64(n)), to); err != nil {
+		if err := checkRoom(dir, max(in.Size, to+int64(n)), to); err != nil {
 			return from, to, err
 		}
 		if _, err := out.Write(buffer[:n]); err != nil {
-			return from, to, unwritable(dir, err)
+			return from, to, permanentWriteError(dir, err)
 		}
 		to += int64(n)
 		p.Count(to, in.Size)
@@ -246,13 +247,12 @@ func transfer(ctx context.Context, src Source, name, part string, p Progress) (f
 	}
 }
 
-// room refuses a file that is too large for a release, or for the disk.
-func room(dir string, size, there int64) error {
+func checkRoom(dir string, size, there int64) error {
 	if size > maxFile {
-		return final{fmt.Errorf("it has more than %d GiB, which no file of k3s has", maxFile>>30)}
+		return permanentError{fmt.Errorf("it has more than %d GiB, which no file of k3s has", maxFile>>30)}
 	}
 	if free := Free(dir); free-(size-there) < reserve {
-		return final{fmt.Errorf("%s has %d MB free, and %d are needed: make room there", dir, free/1e6, (size-there+reserve)/1e6+1)}
+		return permanentError{fmt.Errorf("%s has %d MB free, and %d are needed: make room there", dir, free/1e6, (size-there+reserve)/1e6+1)}
 	}
 	return nil
 }

@@ -158,7 +158,7 @@ func TestWeb(t *testing.T) {
 
 	secure := httptest.NewTLSServer(http.RedirectHandler(proxy.URL, http.StatusFound))
 	defer secure.Close()
-	if _, err := Check(t.Context(), web{secure.Client().Transport, secure.URL}, "arm64"); err == nil || !strings.Contains(err.Error(), "without TLS") {
+	if _, err := Check(t.Context(), webSource{secure.Client().Transport, secure.URL}, "arm64"); err == nil || !strings.Contains(err.Error(), "without TLS") {
 		t.Errorf("a redirection away from TLS: %v", err)
 	}
 }

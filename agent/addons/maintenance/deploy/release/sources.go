@@ -42,7 +42,7 @@ func Find(ctx context.Context, s api.K3sSource, wanted string) (src Source, vers
 		return findInFolder(s.From, wanted)
 	}
 	proxy := (&httpproxy.Config{HTTPProxy: s.Proxy, HTTPSProxy: s.Proxy, NoProxy: s.NoProxy}).ProxyFunc()
-	w := web{transport: &http.Transport{Proxy: func(r *http.Request) (*url.URL, error) { return proxy(r.URL) }, DisableKeepAlives: true, DisableCompression: true,
+	w := webSource{transport: &http.Transport{Proxy: func(r *http.Request) (*url.URL, error) { return proxy(r.URL) }, DisableKeepAlives: true, DisableCompression: true,
 		DialContext: (&net.Dialer{Timeout: 15 * time.Second}).DialContext, TLSHandshakeTimeout: 30 * time.Second, ResponseHeaderTimeout: stallLimit}}
 	if version = Version(wanted); version == "" {
 		if version, err = w.resolve(ctx, cmp.Or(s.Channels, channels), wanted); err != nil {
@@ -53,13 +53,12 @@ func Find(ctx context.Context, s api.K3sSource, wanted string) (src Source, vers
 	return w, version, nil
 }
 
-// web has a release at a URL.
-type web struct {
+type webSource struct {
 	transport http.RoundTripper
 	base      string
 }
 
-func (w web) String() string { return redacted(w.base) }
+func (w webSource) String() string { return redacted(w.base) }
 
 // redacted returns a URL without its password.
 func redacted(address string) string {
@@ -69,10 +68,10 @@ func redacted(address string) string {
 	return "that URL"
 }
 
-func (w web) get(ctx context.Context, address string, offset int64, follow func(*http.Request) bool) (*http.Response, error) {
+func (w webSource) get(ctx context.Context, address string, offset int64, follow func(*http.Request) bool) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
-		return nil, final{errors.Unwrap(err)}
+		return nil, permanentError{errors.Unwrap(err)}
 	}
 	if offset > 0 {
 		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
@@ -80,9 +79,9 @@ func (w web) get(ctx context.Context, address string, offset int64, follow func(
 	client := http.Client{Transport: w.transport, CheckRedirect: func(next *http.Request, before []*http.Request) error {
 		switch {
 		case before[len(before)-1].URL.Scheme == "https" && next.URL.Scheme != "https": // nobody signs the sums
-			return final{fmt.Errorf("it redirects to %s without TLS, where anybody could change the files", next.URL.Host)}
+			return permanentError{fmt.Errorf("it redirects to %s without TLS, where anybody could change the files", next.URL.Host)}
 		case len(before) > 10:
-			return final{errors.New("it redirects in a circle")}
+			return permanentError{errors.New("it redirects in a circle")}
 		case !follow(next):
 			return http.ErrUseLastResponse
 		}
@@ -96,7 +95,7 @@ func (w web) get(ctx context.Context, address string, offset int64, follow func(
 }
 
 // resolve returns the version of a channel, which its server names in a redirection.
-func (w web) resolve(ctx context.Context, server, channel string) (string, error) {
+func (w webSource) resolve(ctx context.Context, server, channel string) (string, error) {
 	channel = strings.ToLower(cmp.Or(strings.TrimSpace(channel), "stable"))
 	if channel[0] >= '0' && channel[0] <= '9' {
 		channel = "v" + channel
@@ -112,7 +111,7 @@ func (w web) resolve(ctx context.Context, server, channel string) (string, error
 	return "", fmt.Errorf("%s names no version for the channel %.40q (%s): use stable, latest, a minor version such as v1.36, or a whole one such as v1.36.3+k3s1", redacted(server), channel, resp.Status)
 }
 
-func (w web) Open(ctx context.Context, name string, offset int64) (File, error) {
+func (w webSource) Open(ctx context.Context, name string, offset int64) (File, error) {
 	resp, err := w.get(ctx, w.base+"/"+name, offset, func(*http.Request) bool { return true })
 	if err != nil {
 		return File{}, err
@@ -131,7 +130,7 @@ func (w web) Open(ctx context.Context, name string, offset int64) (File, error) 
 	case code == http.StatusNotFound:
 		err = fs.ErrNotExist
 	case code < 500 && code != http.StatusTooManyRequests:
-		err = final{err}
+		err = permanentError{err}
 	}
 	return File{}, err
 }
@@ -145,7 +144,7 @@ func (f Folder) String() string { return string(f) }
 func (f Folder) Open(_ context.Context, name string, offset int64) (File, error) {
 	entries, err := os.ReadDir(string(f))
 	if err != nil {
-		return File{}, final{err}
+		return File{}, permanentError{err}
 	}
 	i := slices.IndexFunc(entries, func(e fs.DirEntry) bool { return strings.EqualFold(e.Name(), name) })
 	if i < 0 {
@@ -154,11 +153,11 @@ func (f Folder) Open(_ context.Context, name string, offset int64) (File, error)
 	path := filepath.Join(string(f), entries[i].Name())
 	info, err := os.Stat(path)
 	if err != nil || !info.Mode().IsRegular() {
-		return File{}, final{cmp.Or(err, fs.ErrNotExist)}
+		return File{}, permanentError{cmp.Or(err, fs.ErrNotExist)}
 	}
 	file, err := os.Open(path)
 	if err != nil {
-		return File{}, final{err}
+		return File{}, permanentError{err}
 	}
 	if offset > info.Size() {
 		offset = 0

@@ -16,9 +16,9 @@ import (
 	"relevo.dev/relevo/agent/util/plaintext"
 )
 
-// cgroup asks the controllers: newer kernels leave memory out of /proc/cgroups, and keep cgroup_disable= in their
+// memoryCgroupState asks the controllers: newer kernels leave memory out of /proc/cgroups, and keep cgroup_disable= in their
 // command line when it is on.
-func cgroup(root string) string {
+func memoryCgroupState(root string) string {
 	controllers, err := os.ReadFile(filepath.Join(root, "sys/fs/cgroup/cgroup.controllers"))
 	switch {
 	case err != nil:
@@ -57,7 +57,7 @@ func withMemoryCgroup(text []byte) ([]byte, error) {
 
 // enableMemoryCgroup edits cmdline.txt and boots. The step is given again after the boot, and ends then.
 func (t *task) enableMemoryCgroup(ctx context.Context) error {
-	switch state := cgroup(t.Root + "/"); {
+	switch state := memoryCgroupState(t.Root + "/"); {
 	case state == plan.CgroupOK:
 		_, err := t.AwaitQuorum(ctx)
 		return err

@@ -61,7 +61,7 @@ func (t *task) describeHost(f *plan.Facts) error {
 	f.Machine = health.Machine()
 	f.Boot = t.BootID()
 	f.Free = release.Free(f.DataDir)
-	f.Cgroup = cgroup("/")
+	f.Cgroup = memoryCgroupState("/")
 	memory, err := health.MemoryTotal("/")
 	if err != nil {
 		return err
@@ -77,8 +77,8 @@ func (t *task) describeHost(f *plan.Facts) error {
 	if program, err := os.Stat("/proc/self/exe"); err == nil { // the package gives it the time of its source
 		f.Early = time.Until(program.ModTime()) > 24*time.Hour
 	}
-	f.UDPPorts = listening("udp", step.ReadText("/proc/net/udp")+step.ReadText("/proc/net/udp6"))
-	tcp := listening("tcp", step.ReadText("/proc/net/tcp")+step.ReadText("/proc/net/tcp6"))
+	f.UDPPorts = listeningPorts("udp", step.ReadText("/proc/net/udp")+step.ReadText("/proc/net/udp6"))
+	tcp := listeningPorts("tcp", step.ReadText("/proc/net/tcp")+step.ReadText("/proc/net/tcp6"))
 	f.Ports = slices.DeleteFunc(slices.Sorted(slices.Values(plan.Ports)), func(port int) bool {
 		if port == plan.DefaultVXLANPort {
 			return !slices.Contains(f.UDPPorts, port)
@@ -99,8 +99,8 @@ func (t *task) describeHost(f *plan.Facts) error {
 	return err
 }
 
-// listening returns the ports that are taken, by a table of /proc/net.
-func listening(protocol, table string) (ports []int) {
+// listeningPorts returns the ports that are taken, by a table of /proc/net.
+func listeningPorts(protocol, table string) (ports []int) {
 	for line := range strings.Lines(table) {
 		f := strings.Fields(line)
 		if len(f) < 4 || protocol == "tcp" && f[3] != "0A" {
@@ -182,7 +182,7 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 		// A server that an earlier run has started, and that exits before it has made a cluster, is started again.
 		found.Runs, found.Problem = false, ""
 	}
-	f.Other = k.unsupported(found, err)
+	f.Other = k.unsupportedKubernetes(found, err)
 	if f.Other != "" {
 		return
 	}
@@ -208,11 +208,11 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 	if f.Server {
 		f.CA = cmp.Or(digestOfCA(filepath.Join(f.DataDir, "server", "tls", "server-ca.crt")), f.CA)
 	}
-	f.NoServer = noServer(s)
+	f.NoServer = whyNoServer(s)
 	if found.Server == nil {
 		f.Settings = slices.Sorted(maps.Keys(s.Shared()))
 	}
-	f.Volumes = volumes(cmp.Or(s.Get("default-local-storage-path"), filepath.Join(f.DataDir, "storage")), f.DataDir)
+	f.Volumes = localPathVolumes(cmp.Or(s.Get("default-local-storage-path"), filepath.Join(f.DataDir, "storage")), f.DataDir)
 	f.Pods, f.Services = clusterNetworks(s)
 	f.Apps = storagesteps.Kept(storagesteps.Root)
 	if found.Runs {
@@ -220,8 +220,8 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 	}
 }
 
-// unsupported describes a Kubernetes here that no deployment can work with; "" = there is none.
-func (k K3s) unsupported(found detect.Found, unreadable error) string {
+// unsupportedKubernetes describes a Kubernetes here that no deployment can work with; "" = there is none.
+func (k K3s) unsupportedKubernetes(found detect.Found, unreadable error) string {
 	for _, o := range others {
 		if step.Exists(o[0]) {
 			return o[1]
@@ -240,7 +240,7 @@ func (k K3s) unsupported(found detect.Found, unreadable error) string {
 	return ""
 }
 
-func noServer(s *k3s.Settings) string {
+func whyNoServer(s *k3s.Settings) string {
 	_, elsewhere := s.Datastore()
 	etcd, _ := s.On("cluster-init")
 	for flag, set := range map[string]bool{"datastore-endpoint": elsewhere != "", "cluster-init": etcd, "bind-address": s.Get("bind-address") != "" && s.Get("bind-address") != "0.0.0.0"} {
@@ -260,8 +260,8 @@ func digestOfCA(path string) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// volumes lists the volumes of local-path that would go with the data directory.
-func volumes(dir, dataDir string) (out []string) {
+// localPathVolumes lists the volumes of local-path that would go with the data directory.
+func localPathVolumes(dir, dataDir string) (out []string) {
 	const most = 40
 	entries, _ := os.ReadDir(dir)
 	if !strings.HasPrefix(dir, dataDir+"/") {

@@ -49,15 +49,15 @@ func (t *task) download(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return t.fill(ctx, src, t.Arches...)
+	return t.fillStore(ctx, src, t.Arches...)
 }
 
 func (t *task) fetch(ctx context.Context) error {
-	return t.fill(ctx, release.Board{Agent: t.Agent, Node: t.Giver, Version: t.Version}, release.ArchOf(health.Machine()))
+	return t.fillStore(ctx, release.Board{Agent: t.Agent, Node: t.Giver, Version: t.Version}, release.ArchOf(health.Machine()))
 }
 
-func (t *task) fill(ctx context.Context, src release.Source, arches ...release.Arch) error {
-	dir, err := t.store(t.Version)
+func (t *task) fillStore(ctx context.Context, src release.Source, arches ...release.Arch) error {
+	dir, err := t.releaseDir(t.Version)
 	if err != nil {
 		return err
 	}
@@ -74,8 +74,8 @@ func (t *task) fill(ctx context.Context, src release.Source, arches ...release.A
 	return nil
 }
 
-// begin notes what is about to be added, before anything is.
-func (t *task) begin(ctx context.Context) error {
+// writeMarker notes what is about to be added, before anything is.
+func (t *task) writeMarker(ctx context.Context) error {
 	m, err := deploy.ReadMarker(t.Config.DataDir)
 	if err != nil {
 		return err
@@ -173,7 +173,7 @@ func ImportOnce(dataDir string) error {
 
 // InstallRelease installs the binary at path, and its images. It calls beforeImages, unless nil, if the release has any.
 func (k K3s) InstallRelease(ctx context.Context, version, path, dataDir string, beforeImages func() error) error {
-	dir, err := k.store(version)
+	dir, err := k.releaseDir(version)
 	if err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (k K3s) InstallRelease(ctx context.Context, version, path, dataDir string, 
 	// It is tried beside its place: the store may lie on a disk that runs nothing.
 	trial := filepath.Join(filepath.Dir(path), ".k3s.new")
 	defer os.Remove(trial)
-	if err := place(ctx, filepath.Join(dir, arch.Program()), trial, 0o755); err != nil {
+	if err := installFile(ctx, filepath.Join(dir, arch.Program()), trial, 0o755); err != nil {
 		return err
 	}
 	got, err := k.VersionOf(ctx, trial)
@@ -201,7 +201,7 @@ func (k K3s) InstallRelease(ctx context.Context, version, path, dataDir string, 
 				return err
 			}
 		}
-		if err := place(ctx, from, filepath.Join(k3s.ImagesDir(dataDir), name), 0o644); err != nil {
+		if err := installFile(ctx, from, filepath.Join(k3s.ImagesDir(dataDir), name), 0o644); err != nil {
 			return err
 		}
 		break
@@ -209,8 +209,7 @@ func (k K3s) InstallRelease(ctx context.Context, version, path, dataDir string, 
 	return durable.Rename(trial, path)
 }
 
-// place installs a file from the store.
-func place(ctx context.Context, from, to string, mode os.FileMode) error {
+func installFile(ctx context.Context, from, to string, mode os.FileMode) error {
 	if err := linkOrCopy(ctx, from, to, mode); err != nil {
 		return fmt.Errorf("install %s: %w; make room there, or check that disk", to, err)
 	}

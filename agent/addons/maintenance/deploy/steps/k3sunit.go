@@ -31,8 +31,8 @@ func (k K3s) watchUnit(ctx context.Context, unit string) *unitWatch {
 	return &unitWatch{host: k.Host, unit: unit, since: time.Now(), restarts: state.Restarts}
 }
 
-// running returns nil if the unit is active, and a permanent error if it keeps exiting.
-func (w *unitWatch) running(ctx context.Context) error {
+// checkRunning returns nil if the unit is active, and a permanent error if it keeps exiting.
+func (w *unitWatch) checkRunning(ctx context.Context) error {
 	state, err := w.host.Systemd.State(ctx, w.unit)
 	if err != nil {
 		return err
@@ -54,7 +54,7 @@ func (w *unitWatch) until(ctx context.Context, check func() error) error {
 	var lookedAt time.Time
 	return w.host.Until(ctx, func() error {
 		if time.Since(lookedAt) >= lookEvery {
-			if err := w.running(ctx); wait.IsPermanent(err) {
+			if err := w.checkRunning(ctx); wait.IsPermanent(err) {
 				return err
 			}
 			lookedAt = time.Now()
@@ -86,7 +86,7 @@ func (k K3s) RestartUnit(ctx context.Context, unit string) error {
 	err := k.Until(limited, func() error {
 		state, err := k.Systemd.State(limited, unit)
 		if err != nil || !state.Down() {
-			return watch.running(limited)
+			return watch.checkRunning(limited)
 		}
 		if s, err := k.Agent.Status(limited); err == nil && s.Role == api.RoleMaster && unit == k.Detect(limited).Standby {
 			return nil // a failover has put the server in its place

@@ -44,7 +44,7 @@ func (t *task) startServer(ctx context.Context) error {
 	if t.Config.Candidate != nil {
 		return t.startReinstalled(ctx, unit)
 	}
-	if err := t.vouch(ctx); err != nil {
+	if err := t.allowFreshStart(ctx); err != nil {
 		return err
 	}
 	if err := t.enableAndStart(ctx, unit); err != nil {
@@ -70,9 +70,9 @@ func (t *task) startReinstalled(ctx context.Context, unit string) error {
 	return t.Systemctl(ctx, "start", "--no-block", unit)
 }
 
-// vouch makes sure that no candidate has the data of a cluster. If there was one, which was taken back, the voters
+// allowFreshStart makes sure that no candidate has the data of a cluster. If there was one, which was taken back, the voters
 // would wait for its data for ever: this host's takes its place.
-func (t *task) vouch(ctx context.Context) error {
+func (t *task) allowFreshStart(ctx context.Context) error {
 	s, err := t.AwaitQuorum(ctx)
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func (t *task) vouch(ctx context.Context) error {
 func (t *task) awaitServer(ctx context.Context, unit string) error {
 	watch := t.watchUnit(ctx, unit)
 	return t.Until(ctx, func() error {
-		if err := watch.running(ctx); err != nil {
+		if err := watch.checkRunning(ctx); err != nil {
 			return err
 		}
 		f, err := queryAPI(ctx, t.DataDir, t.Port)
@@ -108,8 +108,8 @@ func (t *task) awaitServer(ctx context.Context, unit string) error {
 	})
 }
 
-// advertise restarts a server that was there before, unless its new settings are in force.
-func (t *task) advertise(ctx context.Context) error {
+// restartForVIP restarts a server that was there before, unless its new settings are in force.
+func (t *task) restartForVIP(ctx context.Context) error {
 	unit, err := t.serverUnit(ctx)
 	if err != nil {
 		return err
@@ -152,7 +152,7 @@ func (t *task) becomeCandidate(ctx context.Context) error {
 			return errors.New("the agent is restarting; if this stays, `journalctl -u relevo` there shows why")
 		case s.Master != nil && s.Master.State == api.MasterServes && s.Master.HasWorkingAPI():
 			return nil
-		case t.First && !forced && (s.Master == nil || s.Master.Node != t.Config.Node) && t.vouched(s):
+		case t.First && !forced && (s.Master == nil || s.Master.Node != t.Config.Node) && t.isOnlyCandidateAfterUndo(s):
 			_, err = t.Agent.Do(ctx, api.Order{Verb: api.VerbFailover, To: t.Config.Node, Force: true, By: t.By, Why: "a new k3s was deployed"})
 			if err != nil {
 				return err
@@ -163,9 +163,9 @@ func (t *task) becomeCandidate(ctx context.Context) error {
 	})
 }
 
-// vouched reports whether this host is the only candidate of a cluster that had another master. It has no copy, so
+// isOnlyCandidateAfterUndo reports whether this host is the only candidate of a cluster that had another master. It has no copy, so
 // the voters do not choose it by themselves.
-func (t *task) vouched(s api.Status) bool {
+func (t *task) isOnlyCandidateAfterUndo(s api.Status) bool {
 	m, err := t.readMarker()
 	return err == nil && m.Brought && s.Term > 0 && !slices.ContainsFunc(s.Standbys, func(st api.Standby) bool { return st.Node != t.Config.Node })
 }
@@ -177,7 +177,7 @@ func (t *task) writeCandidate(ctx context.Context) error {
 	}
 	features := detect.NewCluster
 	if t.Role == api.RoleStandby {
-		master, err := t.keys(ctx, api.ForServer)
+		master, err := t.fetchKeys(ctx, api.ForServer)
 		if err != nil {
 			return err
 		}

@@ -35,13 +35,13 @@ func List(open step.Opener) map[string]step.Step {
 		plan.Fetch:      change(step.Transfer, (*task).fetch),
 		plan.Promote:    change(step.Quick, (*task).promote),
 		plan.Reclaim:    change(step.Quick, (*task).reclaimNode),
-		plan.Begin:      change(step.Quick, (*task).begin),
+		plan.Begin:      change(step.Quick, (*task).writeMarker),
 		plan.Cgroup:     change(step.Slow, (*task).enableMemoryCgroup),
 		plan.Program:    change(step.Slow, (*task).installBinary),
 		plan.Units:      change(step.Quick, (*task).writeUnits),
 		plan.Start:      change(step.Slow, (*task).startServer),
 		plan.Candidate:  change(step.Slow, (*task).becomeCandidate),
-		plan.Advertise:  change(step.Slow, (*task).advertise),
+		plan.Advertise:  change(step.Slow, (*task).restartForVIP),
 		plan.Join:       change(step.Slow, (*task).join),
 		plan.Node:       verify(2*step.Quick, (*task).awaitNode),
 		plan.Copy:       verify(step.Slow, (*task).awaitReplica),
@@ -51,7 +51,7 @@ func List(open step.Opener) map[string]step.Step {
 		plan.EndToken:   change(step.Quick, (*task).endSetupTokens),
 		plan.Status:     verify(step.Quick, (*task).awaitStatus),
 
-		plan.Resign:     change(step.Slow, (*task).resign),
+		plan.Resign:     change(step.Slow, (*task).resignCandidacy),
 		plan.Uninstall:  change(step.Slow, (*task).uninstall),
 		plan.DeleteNode: change(step.Quick, (*task).deleteNode),
 		plan.Forget:     change(step.Quick, (*task).forget),
@@ -83,8 +83,7 @@ func define(open step.Opener, limit time.Duration, readOnly bool, do func(*task,
 	}}
 }
 
-// store returns the directory with the files of the version.
-func (k K3s) store(version string) (string, error) {
+func (k K3s) releaseDir(version string) (string, error) {
 	if !release.IsVersion(version) {
 		return "", fmt.Errorf("invalid k3s version %.40q", version)
 	}
@@ -112,8 +111,8 @@ func (t *task) saveMarker(m *plan.Marker) error {
 	return durable.Replace(deploy.MarkerFile(t.Config.DataDir), text, 0o600)
 }
 
-// keys gets the tokens and settings of k3s from the master. It waits through a change of master.
-func (t *task) keys(ctx context.Context, purpose string) (k api.K3sKeys, err error) {
+// fetchKeys gets the tokens and settings of k3s from the master. It waits through a change of master.
+func (t *task) fetchKeys(ctx context.Context, purpose string) (k api.K3sKeys, err error) {
 	err = t.Until(ctx, func() (err error) {
 		k, err = t.Agent.K3sKeys(ctx, purpose)
 		return err

@@ -60,8 +60,8 @@ func TestCgroup(t *testing.T) {
 		{"sys/fs/cgroup/cgroup.controllers", "cpuset cpu io memory pids\n", plan.CgroupOK},
 	} {
 		path := filepath.Join(root, c[0])
-		if os.Remove(path); writeNew(path, c[1], 0o644) != nil || cgroup(root) != c[2] {
-			t.Errorf("with %q: %q", c, cgroup(root))
+		if os.Remove(path); writeNew(path, c[1], 0o644) != nil || memoryCgroupState(root) != c[2] {
+			t.Errorf("with %q: %q", c, memoryCgroupState(root))
 		}
 	}
 }
@@ -73,7 +73,7 @@ func TestListening(t *testing.T) {
    2: 00000000:0016 00000000:0000 0A 00000000:00000000
    3: 00000000:2118 00000000:0000 07 00000000:00000000
 `
-	if tcp, udp := listening("tcp", table), listening("udp", table); !slices.Equal(tcp, []int{22, 10250}) || !slices.Contains(udp, 8472) {
+	if tcp, udp := listeningPorts("tcp", table), listeningPorts("udp", table); !slices.Equal(tcp, []int{22, 10250}) || !slices.Contains(udp, 8472) {
 		t.Error(tcp, udp)
 	}
 }
@@ -127,7 +127,7 @@ func TestEnvironment(t *testing.T) {
 
 func TestScriptsParse(t *testing.T) {
 	for _, text := range []string{killallText, uninstallText} {
-		text, _ = script(text, agentName, k3s.DataDir)
+		text, _ = renderScript(text, agentName, k3s.DataDir)
 		if out, err := exec.Command("sh", "-nc", text).CombinedOutput(); err != nil || strings.Contains(text, "@D") || strings.Contains(text, "@N") {
 			t.Errorf("%v: %s", err, out)
 		}

@@ -34,13 +34,13 @@ func removeAll(paths ...string) (err error) {
 	return err
 }
 
-// resign ends the role of a candidate, and deletes the cluster's data and keys here. The host stays a worker.
-func (t *task) resign(ctx context.Context) error {
+// resignCandidacy ends the role of a candidate, and deletes the cluster's data and keys here. The host stays a worker.
+func (t *task) resignCandidacy(ctx context.Context) error {
 	m, err := t.readMarker()
 	if err != nil {
 		return err
 	}
-	if err := t.keepSettings(ctx); err != nil {
+	if err := t.backUpSettings(ctx); err != nil {
 		return err
 	}
 	if err := t.prepareUndo(ctx); err != nil {
@@ -66,8 +66,8 @@ func (t *task) resign(ctx context.Context) error {
 	return t.enableAndStart(ctx, found.Standby)
 }
 
-// keepSettings copies k3s's settings, which the operator may have written, but not the administrator's kubeconfig.
-func (t *task) keepSettings(ctx context.Context) error {
+// backUpSettings copies k3s's settings, which the operator may have written, but not the administrator's kubeconfig.
+func (t *task) backUpSettings(ctx context.Context) error {
 	files, _ := filepath.Glob(t.Root + "/etc/rancher/k3s/*") // The pattern is valid.
 	files = slices.DeleteFunc(files, func(path string) bool { return filepath.Base(path) == "k3s.yaml" })
 	if len(files) == 0 {
@@ -174,7 +174,7 @@ func (t *task) uninstall(ctx context.Context) error {
 		return err
 	}
 	for _, template := range []string{killallText, uninstallText} {
-		text, err := script(template, agentName, s.Dir())
+		text, err := renderScript(template, agentName, s.Dir())
 		if err != nil {
 			return err
 		}

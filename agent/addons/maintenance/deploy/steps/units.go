@@ -44,8 +44,7 @@ func unitFile(name string) string      { return filepath.Join(host.UnitDir, name
 func envFile(unit string) string       { return filepath.Join(host.UnitDir, unit+".env") }
 func uninstallFile(name string) string { return filepath.Join(binDir, name+"-uninstall.sh") }
 
-// script fills in one of the two scripts.
-func script(text, name, dataDir string) (string, error) {
+func renderScript(text, name, dataDir string) (string, error) {
 	return strings.NewReplacer("@NAME@", name, "@DATA_DIR@", dataDir).Replace(text), plan.Args{DataDir: dataDir}.Validate()
 }
 
@@ -57,7 +56,7 @@ func (t *task) writeUnits(ctx context.Context) error {
 	}
 	var master api.K3sKeys
 	if t.Role == api.RoleStandby {
-		if master, err = t.keys(ctx, api.ForServer); err != nil {
+		if master, err = t.fetchKeys(ctx, api.ForServer); err != nil {
 			return err
 		}
 	}
@@ -119,11 +118,11 @@ func (t *task) writeUnit(ctx context.Context, name, command, dataDir string, fou
 		}
 		text = cmp.Or(envText(inherited), text)
 	}
-	killall, err := script(killallText, name, dataDir)
+	killall, err := renderScript(killallText, name, dataDir)
 	if err != nil {
 		return err
 	}
-	uninstall, err := script(uninstallText, name, dataDir)
+	uninstall, err := renderScript(uninstallText, name, dataDir)
 	if err != nil {
 		return err
 	}
@@ -267,7 +266,7 @@ func hasHostName(address string) bool {
 }
 
 func (t *task) setServerInEnvironment(ctx context.Context, unit, server string, removeFromConfig bool) error {
-	keys, err := t.keys(ctx, api.ForNode)
+	keys, err := t.fetchKeys(ctx, api.ForNode)
 	if err != nil {
 		return err
 	}

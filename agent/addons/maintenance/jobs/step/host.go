@@ -84,10 +84,10 @@ func Local(r *Report, do func(*Host) (any, error)) (any, error) {
 	manager := systemd.NewManager()
 	defer manager.Close()
 	return do(&Host{Report: r, Config: cfg, Agent: agent, Systemd: manager, Run: program.Run,
-		Detect: host.DetectKubernetes, Inhibitors: systemd.Blockers, Disk: disk})
+		Detect: host.DetectKubernetes, Inhibitors: systemd.Blockers, Disk: mountAndFreeSpace})
 }
 
-func disk(dir string) (mount string, free int64) {
+func mountAndFreeSpace(dir string) (mount string, free int64) {
 	mount = cmp.Or(storage.Under(dir).Point, dir)
 	available, _, err := storage.Space(mount)
 	if err != nil {

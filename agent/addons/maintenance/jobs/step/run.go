@@ -113,11 +113,11 @@ func Run(ctx context.Context, dir, id string, list map[string]Step, log io.Write
 	if !ValidID(id) {
 		return fmt.Errorf("%.50q names no step", id)
 	}
-	if err := read(orderFile(dir, id), &o); err != nil {
+	if err := readJSON(orderFile(dir, id), &o); err != nil {
 		return err
 	}
 	if list[o.Name].Shared {
-		(&sharer{dir: dir, list: list, log: log}).serve(ctx, id)
+		(&sharedRunner{dir: dir, list: list, log: log}).serve(ctx, id)
 		return nil
 	}
 	return carryOut(ctx, dir, id, o, list, log)

@@ -48,8 +48,7 @@ func handOver(dir, id string) bool {
 // runsShared reports whether a shared step is running.
 func runsShared(dir, id string) bool { return isLocked(orderFile(dir, id)) }
 
-// sharer runs the shared steps of one process.
-type sharer struct {
+type sharedRunner struct {
 	dir  string
 	list map[string]Step
 	log  io.Writer
@@ -57,7 +56,7 @@ type sharer struct {
 }
 
 // serve runs the process's own step and those that are handed over, and returns when all have ended.
-func (s *sharer) serve(ctx context.Context, id string) {
+func (s *sharedRunner) serve(ctx context.Context, id string) {
 	defer s.wg.Wait()
 	// [Units.Stop] stops the unit of a step that has not locked its order. No other step may be in it then.
 	if !s.begin(ctx, id) || Exists(stopFile(s.dir, id)) {
@@ -90,7 +89,7 @@ func (s *sharer) serve(ctx context.Context, id string) {
 }
 
 // accept begins the step that a connection names, and answers with a byte if it has.
-func (s *sharer) accept(ctx context.Context, conn net.Conn) {
+func (s *sharedRunner) accept(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(handOverLimit))
 	id, err := io.ReadAll(io.LimitReader(conn, maxID+1))
@@ -100,9 +99,9 @@ func (s *sharer) accept(ctx context.Context, conn net.Conn) {
 }
 
 // begin runs a step in a goroutine. It reports false if the step is not shared, or another process has taken it.
-func (s *sharer) begin(ctx context.Context, id string) bool {
+func (s *sharedRunner) begin(ctx context.Context, id string) bool {
 	var o Order
-	if read(orderFile(s.dir, id), &o) != nil || !s.list[o.Name].Shared {
+	if readJSON(orderFile(s.dir, id), &o) != nil || !s.list[o.Name].Shared {
 		return false
 	}
 	lock, err := os.Open(orderFile(s.dir, id))

@@ -87,15 +87,15 @@ type Units struct {
 	Manager Manager
 }
 
-func unit(id string) string { return "relevo-step@" + id + ".service" }
+func unitName(id string) string { return "relevo-step@" + id + ".service" }
 
-// lateUnit takes the place of unit while the host shuts down; see [Step.Late].
-func lateUnit(id string) string { return "relevo-late-step@" + id + ".service" }
+// lateUnitName takes the place of unitName while the host shuts down; see [Step.Late].
+func lateUnitName(id string) string { return "relevo-late-step@" + id + ".service" }
 
 func orderFile(dir, id string) string   { return filepath.Join(dir, id+".order") }
 func outcomeFile(dir, id string) string { return filepath.Join(dir, id+".outcome") }
 
-func read(path string, v any) error {
+func readJSON(path string, v any) error {
 	text, err := durable.ReadBounded(path, maxFile)
 	if err != nil {
 		return err
@@ -119,7 +119,7 @@ func (u Units) Begin(ctx context.Context, o Order) (began bool, err error) {
 	if o.Question && handOver(u.Dir, o.ID) {
 		return true, nil
 	}
-	if u.Manager.Masked(ctx, unit(o.ID)) {
+	if u.Manager.Masked(ctx, unitName(o.ID)) {
 		return false, errors.Join(errors.New("it takes no steps, since relevo-step@.service is masked there"), os.Remove(orderFile(u.Dir, o.ID)))
 	}
 	return true, u.start(ctx, o.ID)
@@ -129,9 +129,9 @@ func (u Units) Begin(ctx context.Context, o Order) (began bool, err error) {
 func (u Units) start(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 	defer cancel()
-	err := u.Manager.Start(ctx, unit(id))
+	err := u.Manager.Start(ctx, unitName(id))
 	if err != nil && !Exists(outcomeFile(u.Dir, id)) && u.Manager.ShuttingDown(ctx) {
-		err = u.Manager.Start(ctx, lateUnit(id))
+		err = u.Manager.Start(ctx, lateUnitName(id))
 	}
 	if Exists(outcomeFile(u.Dir, id)) { // a quick step has ended before its unit is seen active
 		return nil
@@ -166,20 +166,20 @@ func (u Units) isForgotten(id string, age time.Duration) bool {
 		return age > forgetAfter
 	}
 	var order Order
-	return read(orderFile(u.Dir, id), &order) == nil && order.Question && hasEnded(u.Dir, id)
+	return readJSON(orderFile(u.Dir, id), &order) == nil && order.Question && hasEnded(u.Dir, id)
 }
 
 // hasEnded reports whether a step is known to be done, or to have failed.
 func hasEnded(dir, id string) bool {
 	var outcome Outcome
-	return read(outcomeFile(dir, id), &outcome) == nil && outcome.Ended()
+	return readJSON(outcomeFile(dir, id), &outcome) == nil && outcome.Ended()
 }
 
 // Await returns the outcome of a step when it has ended, or else after [AwaitLimit].
 func (u Units) Await(ctx context.Context, id string) (Outcome, error) {
 	outcome := func() (out Outcome, err error) {
 		out.State = api.JobRunning
-		if err = read(outcomeFile(u.Dir, id), &out); errors.Is(err, fs.ErrNotExist) {
+		if err = readJSON(outcomeFile(u.Dir, id), &out); errors.Is(err, fs.ErrNotExist) {
 			err = nil
 		}
 		return out, err
@@ -193,9 +193,9 @@ func (u Units) Await(ctx context.Context, id string) (Outcome, error) {
 	if runsShared(u.Dir, id) {
 		return outcome()
 	}
-	down, err := u.Manager.Down(ctx, unit(id)) // before the outcome, which the unit writes before it ends
+	down, err := u.Manager.Down(ctx, unitName(id)) // before the outcome, which the unit writes before it ends
 	if err == nil && down && u.Manager.ShuttingDown(ctx) {
-		down, err = u.Manager.Down(ctx, lateUnit(id))
+		down, err = u.Manager.Down(ctx, lateUnitName(id))
 	}
 	if err != nil {
 		return Outcome{}, err
@@ -217,7 +217,7 @@ func (u Units) Stop(ctx context.Context, id string) error {
 		return err
 	}
 	if u.Manager.ShuttingDown(ctx) {
-		return u.Manager.Stop(ctx, lateUnit(id)) // The shutdown stops the other.
+		return u.Manager.Stop(ctx, lateUnitName(id)) // The shutdown stops the other.
 	}
-	return u.Manager.Stop(ctx, unit(id))
+	return u.Manager.Stop(ctx, unitName(id))
 }

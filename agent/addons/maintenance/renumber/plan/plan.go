@@ -37,13 +37,15 @@ type Args struct {
 
 // Validate refuses an address that no virtual IP could have.
 func (a Args) Validate() error {
-	if !usable(a.Address) || slices.ContainsFunc(a.Former, func(p netip.Prefix) bool { return !usable(p.Addr()) }) {
+	if !isUsableVIP(a.Address) || slices.ContainsFunc(a.Former, func(p netip.Prefix) bool { return !isUsableVIP(p.Addr()) }) {
 		return errors.New("invalid virtual IP")
 	}
 	return nil
 }
 
-func usable(a netip.Addr) bool { return a.Is4() && (a.IsGlobalUnicast() || a.IsLinkLocalUnicast()) }
+func isUsableVIP(a netip.Addr) bool {
+	return a.Is4() && (a.IsGlobalUnicast() || a.IsLinkLocalUnicast())
+}
 
 // ParseAddress reads a virtual IP as people type it. A prefix length is ignored: the host's network has the right one.
 func ParseAddress(text string) (netip.Addr, error) {
@@ -52,7 +54,7 @@ func ParseAddress(text string) (netip.Addr, error) {
 	if p, err := netip.ParsePrefix(text); err == nil {
 		a = p.Addr()
 	}
-	if !usable(a) {
+	if !isUsableVIP(a) {
 		return a, fmt.Errorf("%.50q cannot be a virtual IP: give an unused IPv4 address of the hosts' network, such as 192.168.1.250", text)
 	}
 	return a, nil
@@ -106,7 +108,7 @@ type Host struct {
 	Unreachable bool
 }
 
-func (h Host) candidate() bool { return h.Role == api.RoleMaster || h.Role == api.RoleStandby }
+func (h Host) isCandidate() bool { return h.Role == api.RoleMaster || h.Role == api.RoleStandby }
 
 // Cluster is the input of a plan.
 type Cluster struct {
@@ -117,7 +119,7 @@ type Cluster struct {
 // First returns the candidate that moves first: the last master, if it takes steps. The result is nil if no candidate does.
 func (c Cluster) First() (first *Host) {
 	for i, h := range c.Hosts {
-		if h.candidate() && h.SkipReason == "" && (first == nil || h.Role == api.RoleMaster || h.LastMaster) {
+		if h.isCandidate() && h.SkipReason == "" && (first == nil || h.Role == api.RoleMaster || h.LastMaster) {
 			first = &c.Hosts[i]
 		}
 	}
@@ -136,7 +138,7 @@ func (c Cluster) Args(node string) Args {
 		}
 		// The marker's address is a former one if that move was abandoned.
 		for _, p := range append([]netip.Prefix{h.VIP, netip.PrefixFrom(h.Marker.Address, 32)}, h.Marker.Former...) {
-			if usable(p.Addr()) && p.Addr() != c.Address && !slices.Contains(args.Former, p) {
+			if isUsableVIP(p.Addr()) && p.Addr() != c.Address && !slices.Contains(args.Former, p) {
 				args.Former = append(args.Former, p)
 			}
 		}
@@ -200,7 +202,7 @@ func (c Cluster) Job() api.Job {
 
 func (c Cluster) obstacle(h Host, first *Host) string {
 	switch {
-	case !h.candidate() || h.Unreachable:
+	case !h.isCandidate() || h.Unreachable:
 		return ""
 	case h.SkipReason != "": // it could take over at the old address
 		return h.SkipReason
@@ -214,7 +216,7 @@ func (c Cluster) obstacle(h Host, first *Host) string {
 
 func (c Cluster) addMove(j *jobs.Builder, hosts []Host, first *Host) {
 	stale := slices.DeleteFunc(slices.Clone(hosts), func(h Host) bool {
-		return len(h.Files)+len(h.Marker.Files) == 0 && (!h.candidate() || h.VIP.Addr() == c.Address)
+		return len(h.Files)+len(h.Marker.Files) == 0 && (!h.isCandidate() || h.VIP.Addr() == c.Address)
 	})
 	if len(stale) > 0 {
 		for _, h := range hosts { // each stores the former addresses
@@ -246,7 +248,7 @@ func (c Cluster) addRestarts(j *jobs.Builder, stale []Host, first *Host) {
 		j.Warnings = ByHand(first.Kind, c.Address)
 	}
 	for _, h := range stale {
-		if h.Node != first.Node && (h.candidate() || slices.Contains(slices.Concat(h.Files, h.Marker.Files), config.DefaultPath)) {
+		if h.Node != first.Node && (h.isCandidate() || slices.Contains(slices.Concat(h.Files, h.Marker.Files), config.DefaultPath)) {
 			alone(h.Node, Restart)
 		}
 	}

@@ -36,7 +36,7 @@ func (t *task) facts(ctx context.Context) (f plan.Facts, err error) {
 		}
 	}
 	if !f.Inside {
-		f.Warnings = t.fixedAddresses()
+		f.Warnings = t.fixedAddressWarnings()
 	}
 	if t.First && t.Config.Candidate != nil {
 		f.CA = kubeconfig.Fingerprint([]byte(step.ReadText(t.Root + t.Config.Candidate.ControlPlane.API.CAFile)))
@@ -48,7 +48,7 @@ func (t *task) facts(ctx context.Context) (f plan.Facts, err error) {
 // k3sNode returns the Node whose kubelet has to report after the move; "" = none, or its name is not predictable.
 func (t *task) k3sNode(ctx context.Context, found detect.Found) string {
 	s := found.Agent
-	if s == nil || t.Config.Candidate == nil && t.stopped(ctx, found.Standby) {
+	if s == nil || t.Config.Candidate == nil && t.isStopped(ctx, found.Standby) {
 		return ""
 	}
 	if s.Get("with-node-id") == "true" || found.Server != nil && found.Server.Get("disable-agent") == "true" {
@@ -58,8 +58,8 @@ func (t *task) k3sNode(ctx context.Context, found detect.Found) string {
 	return strings.ToLower(cmp.Or(s.Get("node-name"), hostname))
 }
 
-// fixedAddresses warns of settings that keep the agents apart in another network.
-func (t *task) fixedAddresses() (warnings []string) {
+// fixedAddressWarnings warns of settings that keep the agents apart in another network.
+func (t *task) fixedAddressWarnings() (warnings []string) {
 	if t.Config.Advertise.IsValid() {
 		warnings = append(warnings, "the configuration has `advertise`, so the agent does not start once that address is gone: remove the key, or correct it then")
 	}
@@ -102,7 +102,7 @@ func (t *task) certificateRefusal(ctx context.Context) string {
 	switch t.kind() {
 	case config.KindUnits:
 		for _, unit := range t.Config.Candidate.ControlPlane.Units {
-			path = cmp.Or(path, t.flag(ctx, unit, "tls-cert-file"))
+			path = cmp.Or(path, t.flagValue(ctx, unit, "tls-cert-file"))
 		}
 	case config.KindKubeadm:
 		if !step.Exists(t.Root + kubeadm.Dir + "/pki/ca.key") {

@@ -47,7 +47,7 @@ func (t *task) configuredVIP() *config.VIP {
 	return t.Config.Candidate.VIP
 }
 
-func (t *task) virtualIPs() plan.Replacements {
+func (t *task) vipReplacements() plan.Replacements {
 	r := plan.Replacements{}
 	for _, p := range t.Former {
 		r[p.Addr()] = t.Address
@@ -108,7 +108,7 @@ func (t *task) staleAddresses(ctx context.Context, found detect.Found, own netip
 		}
 	}
 	if t.kubeletUnit(found) == kubeadm.KubeletUnit {
-		configured = strings.Split(t.flag(ctx, kubeadm.KubeletUnit, "node-ip"), ",")
+		configured = strings.Split(t.flagValue(ctx, kubeadm.KubeletUnit, "node-ip"), ",")
 		if owner, err := kubeadm.Owner(t.Root + kubeadm.Dir); err == nil {
 			configured = append(configured, owner.Address.String())
 		}
@@ -118,22 +118,22 @@ func (t *task) staleAddresses(ctx context.Context, found detect.Found, own netip
 		if err != nil || !own.Contains(a) && !slices.ContainsFunc(t.Former, func(p netip.Prefix) bool { return p.Contains(a) }) {
 			continue
 		}
-		if has, err := t.has(a); err == nil && !has && a != t.Address && !t.virtualIPs()[a].IsValid() {
+		if has, err := t.has(a); err == nil && !has && a != t.Address && !t.vipReplacements()[a].IsValid() {
 			stale = append(stale, a)
 		}
 	}
 	return stale
 }
 
-// flag returns the value of a flag on a unit's command line, or "".
-func (t *task) flag(ctx context.Context, unit, name string) string {
+// flagValue returns the value of a flag on a unit's command line, or "".
+func (t *task) flagValue(ctx context.Context, unit, name string) string {
 	exec, _ := t.Systemd.Exec(ctx, unit) // settingsFiles reports this error
 	return flags.Parse(k3s.Arguments(t.Root+"/", exec), func(int) string { return unit }).Get(name)
 }
 
 func (t *task) planEdit(ctx context.Context, found detect.Found, lan detect.Network) (edit, error) {
 	e := edit{files: map[string][]byte{}}
-	replace := t.virtualIPs()
+	replace := t.vipReplacements()
 	if at, inside := lan.Of(t.Address); inside {
 		e.own = at.Own
 		e.stale = t.staleAddresses(ctx, found, e.own)
@@ -197,8 +197,8 @@ func (t *task) editConfig(text []byte, own netip.Prefix, replace plan.Replacemen
 	return text, err
 }
 
-// write saves the marker first. After a power cut the files no longer show what was replaced, or that a restart is due.
-func (t *task) write(ctx context.Context) error {
+// writeAddress saves the marker first. After a power cut the files no longer show what was replaced, or that a restart is due.
+func (t *task) writeAddress(ctx context.Context) error {
 	lan, err := t.survey(t.Config.Interface)
 	if err != nil {
 		return err
@@ -252,7 +252,7 @@ func (t *task) checkK3s(found detect.Found) error {
 		if s == nil {
 			continue
 		}
-		if value := s.Get(flag); string(t.virtualIPs().Apply([]byte(value))) != value {
+		if value := s.Get(flag); string(t.vipReplacements().Apply([]byte(value))) != value {
 			return fmt.Errorf("k3s still has %s %s, from %s: write %s there", flag, value, s.From(flag), t.Address)
 		}
 	}

@@ -60,7 +60,7 @@ func (n network) list(open step.Opener) map[string]step.Step {
 	return map[string]step.Step{
 		plan.AskFacts: define(step.Query, true, func(t *task, ctx context.Context) (any, error) { return t.facts(ctx) }),
 		plan.Defer:    change(step.Quick, (*task).deferMove),
-		plan.Write:    change(step.Quick, (*task).write),
+		plan.Write:    change(step.Quick, (*task).writeAddress),
 		plan.Restart:  change(step.Slow, (*task).restartAgent),
 		plan.Serve:    change(step.Slow, (*task).awaitAPI),
 		plan.Kubelet:  change(step.Slow, (*task).restartKubelet),
@@ -138,7 +138,7 @@ func (t *task) restartKubelet(ctx context.Context) error {
 	if err := t.readdressNode(ctx, found); err != nil {
 		return err
 	}
-	if unit == "" || t.stopped(ctx, unit) {
+	if unit == "" || t.isStopped(ctx, unit) {
 		return nil
 	}
 	return t.RestartUnit(ctx, unit)
@@ -172,7 +172,7 @@ func (t *task) readdressNode(ctx context.Context, found detect.Found) error {
 	return err
 }
 
-func (t *task) stopped(ctx context.Context, unit string) bool {
+func (t *task) isStopped(ctx context.Context, unit string) bool {
 	state, err := t.Systemd.State(ctx, unit)
 	return err == nil && state.Down()
 }
@@ -194,7 +194,7 @@ func (t *task) finish(context.Context) error {
 }
 
 func (t *task) repairKubeconfig(path string) error {
-	repair, err := kubeconfig.PlanMove(path, t.CA, func(server string) string { return string(t.virtualIPs().Apply([]byte(server))) })
+	repair, err := kubeconfig.PlanMove(path, t.CA, func(server string) string { return string(t.vipReplacements().Apply([]byte(server))) })
 	if err != nil || len(repair.Replaced) == 0 {
 		return err
 	}

@@ -10,14 +10,14 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// numbers returns the minor version, the patch and k3s's own count. All releases have the major version 1.
-func numbers(version string) []int {
+// versionNumbers returns the minor version, the patch and k3s's own count. All releases have the major version 1.
+func versionNumbers(version string) []int {
 	n := make([]int, 3)
 	_, _ = fmt.Sscanf(version, "v1.%d.%d+k3s%d", &n[0], &n[1], &n[2]) // what follows a part that is none counts as 0
 	return n
 }
 
-func compare(a, b string) int { return slices.Compare(numbers(a), numbers(b)) }
+func compareVersions(a, b string) int { return slices.Compare(versionNumbers(a), versionNumbers(b)) }
 
 // MasterVersion returns the master's version of k3s; "" = it has none. Its program is replaced only after it has handed over.
 func (c Cluster) MasterVersion() string {
@@ -30,11 +30,11 @@ func (c Cluster) MasterVersion() string {
 // PendingVersion returns the version of an upgrade that has not reached all boards; "" = there is none.
 func (c Cluster) PendingVersion() (version string) {
 	for _, b := range c.Boards {
-		if b.K3s != "" && (b.K3s != c.MasterVersion() || b.Unfinished) && compare(b.K3s, version) > 0 {
+		if b.K3s != "" && (b.K3s != c.MasterVersion() || b.Unfinished) && compareVersions(b.K3s, version) > 0 {
 			version = b.K3s
 		}
 	}
-	if version != "" && compare(version, c.MasterVersion()) < 0 {
+	if version != "" && compareVersions(version, c.MasterVersion()) < 0 {
 		return c.MasterVersion()
 	}
 	return version
@@ -42,7 +42,7 @@ func (c Cluster) PendingVersion() (version string) {
 
 // NextChannel returns the channel to take in the place of a version that is too far or lies behind; "" = it will do.
 func (c Cluster) NextChannel(version string) string {
-	switch now, then := numbers(c.MasterVersion())[0], numbers(version)[0]; {
+	switch now, then := versionNumbers(c.MasterVersion())[0], versionNumbers(version)[0]; {
 	case then > now+1:
 		return fmt.Sprint("v1.", now+1)
 	case then < now:
@@ -65,10 +65,10 @@ func (c Cluster) Arches(version string) (out []release.Arch) {
 // upgradeObstacle tells why the cluster cannot go to a version.
 func (c Cluster) upgradeObstacle(version string) string {
 	now := c.MasterVersion()
-	newer := slices.IndexFunc(c.Boards, func(b Board) bool { return b.K3s != "" && compare(b.K3s, version) > 0 })
+	newer := slices.IndexFunc(c.Boards, func(b Board) bool { return b.K3s != "" && compareVersions(b.K3s, version) > 0 })
 	oldest := now
 	for _, b := range c.Boards {
-		if b.K3s != "" && compare(b.K3s, oldest) < 0 {
+		if b.K3s != "" && compareVersions(b.K3s, oldest) < 0 {
 			oldest = b.K3s
 		}
 	}
@@ -81,8 +81,8 @@ func (c Cluster) upgradeObstacle(version string) string {
 	case version == "":
 	case newer >= 0:
 		return fmt.Sprintf("%s has %s, and %s is older: Kubernetes cannot go back, since the older one may not read what the newer has stored; restore a backup from before instead", c.Boards[newer].Node, c.Boards[newer].K3s, version)
-	case numbers(version)[0] > numbers(oldest)[0]+1:
-		return fmt.Sprintf("from %s to %s would skip a minor version, which Kubernetes does not allow: type `sudo relevo upgrade k3s v1.%d` first", oldest, version, numbers(oldest)[0]+1)
+	case versionNumbers(version)[0] > versionNumbers(oldest)[0]+1:
+		return fmt.Sprintf("from %s to %s would skip a minor version, which Kubernetes does not allow: type `sudo relevo upgrade k3s v1.%d` first", oldest, version, versionNumbers(oldest)[0]+1)
 	case version != now && len(c.withRole(api.RoleStandby)) == 0:
 		return "the new version is tried on a standby and begins there, and there is none: `sudo relevo deploy k3s` adds one"
 	}
@@ -92,7 +92,7 @@ func (c Cluster) upgradeObstacle(version string) string {
 // Upgrade plans the way to a release of k3s, or what is left of it. No kubelet may be newer than its API server, so agents
 // restart only when the new server runs. why is the reason if the release was not found.
 func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to deployplan.Release, why string) api.Job {
-	j, boards := c.begin(api.VerbUpgrade, "")
+	j, boards := c.newJob(api.VerbUpgrade, "")
 	why = cmp.Or(c.upgradeObstacle(to.Version), why)
 	if why != "" {
 		j.Obstacles = append(j.Obstacles, why)
@@ -132,7 +132,7 @@ func Upgrade(c Cluster, spec api.UpdateSpec, source api.K3sSource, to deployplan
 	}
 	if moves {
 		// One that has the new version already goes first.
-		standbys := slices.SortedStableFunc(slices.Values(c.withRole(api.RoleStandby)), func(a, b Board) int { return compare(b.K3s, a.K3s) })
+		standbys := slices.SortedStableFunc(slices.Values(c.withRole(api.RoleStandby)), func(a, b Board) int { return compareVersions(b.K3s, a.K3s) })
 		for i, b := range standbys {
 			j.Next()
 			j.Add(b.Node, args(b), Replace)

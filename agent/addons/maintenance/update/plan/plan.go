@@ -93,9 +93,9 @@ func (c Cluster) withRole(role api.Role) []Board {
 	return slices.DeleteFunc(slices.Clone(c.Boards), func(b Board) bool { return b.Role != role || b.SkipReason != "" })
 }
 
-// inOrder returns the boards with the master last, so that it hands over once, to a board that has had its turn. Before
+// updateOrder returns the boards with the master last, so that it hands over once, to a board that has had its turn. Before
 // all comes one at which an earlier run has stopped.
-func (c Cluster) inOrder() []Board {
+func (c Cluster) updateOrder() []Board {
 	rank := func(b Board) int {
 		switch {
 		case b.Unfinished:
@@ -110,11 +110,11 @@ func (c Cluster) inOrder() []Board {
 	return slices.SortedStableFunc(slices.Values(c.Boards), func(a, b Board) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Node, b.Node)) })
 }
 
-// begin lists the boards that are meant, and what speaks against the work. "" means all.
-func (c Cluster) begin(verb api.Verb, only string) (j *jobs.Builder, boards []Board) {
+// newJob lists the boards that are meant, and what speaks against the work. "" means all.
+func (c Cluster) newJob(verb api.Verb, only string) (j *jobs.Builder, boards []Board) {
 	j = deployplan.NewBuilder(api.Job{Verb: verb})
 	voters := 0
-	for _, b := range c.inOrder() {
+	for _, b := range c.updateOrder() {
 		if b.Voter {
 			voters++
 		}
@@ -176,13 +176,13 @@ func (c Cluster) addServices(j *jobs.Builder, boards []Board, spec api.UpdateSpe
 	}
 }
 
-func evict(spec api.UpdateSpec) time.Duration {
+func evictTimeout(spec api.UpdateSpec) time.Duration {
 	return cmp.Or(time.Duration(min(max(0, spec.Evict), 3600)*float64(time.Second)), defaultEvict)
 }
 
 // Update plans an update of all boards. All download first, so a network failure aborts it before anything is installed.
 func Update(c Cluster, spec api.UpdateSpec, until time.Time) api.Job {
-	j, boards := c.begin(api.VerbUpdate, "")
+	j, boards := c.newJob(api.VerbUpdate, "")
 	c.addServices(j, boards, spec)
 	for _, b := range boards {
 		if b.NoApt == "" {
@@ -192,7 +192,7 @@ func Update(c Cluster, spec api.UpdateSpec, until time.Time) api.Job {
 		}
 	}
 	for _, b := range boards {
-		args := Args{Name: b.Name, NoMove: spec.NoMove, Evict: evict(spec), WindowEnd: until}
+		args := Args{Name: b.Name, NoMove: spec.NoMove, Evict: evictTimeout(spec), WindowEnd: until}
 		j.Next()
 		if b.NoApt == "" {
 			j.Add(b.Node, args, Install)
@@ -217,7 +217,7 @@ func Renewal(c Cluster) api.Job {
 	if !slices.ContainsFunc(c.Boards, due) {
 		return api.Job{}
 	}
-	j, boards := c.begin(api.VerbUpdate, "")
+	j, boards := c.newJob(api.VerbUpdate, "")
 	slices.Reverse(boards) // the master first: the standby that takes over gets new ones by that
 	for _, b := range boards {
 		if due(b) {
@@ -230,7 +230,7 @@ func Renewal(c Cluster) api.Job {
 
 // Reboots plans the restart of a board, or with "" of all.
 func Reboots(c Cluster, spec api.UpdateSpec, only string) api.Job {
-	j, boards := c.begin(api.VerbReboot, only)
+	j, boards := c.newJob(api.VerbReboot, only)
 	c.addServices(j, boards, spec)
 	for _, b := range c.Boards {
 		if b.Unreachable && b.Voter && len(boards) == 1 && boards[0].Voter {
@@ -239,7 +239,7 @@ func Reboots(c Cluster, spec api.UpdateSpec, only string) api.Job {
 	}
 	for _, b := range boards {
 		j.Next()
-		j.Add(b.Node, Args{Name: b.Name, Force: true, NoMove: spec.NoMove, Evict: evict(spec)}, Reboot, Check)
+		j.Add(b.Node, Args{Name: b.Name, Force: true, NoMove: spec.NoMove, Evict: evictTimeout(spec)}, Reboot, Check)
 	}
 	return j.Seal()
 }

@@ -33,7 +33,7 @@ func (t *task) upgradeArgs(extra ...string) []string {
 func (t *task) queryUpgrade(ctx context.Context, flag string) (string, error) {
 	out, err := t.Run(ctx, "apt-get", t.upgradeArgs("-oDebug::NoLocking=1", flag)...)
 	if err != nil {
-		return "", t.explain(out, err)
+		return "", t.aptError(out, err)
 	}
 	return out, nil
 }
@@ -59,18 +59,18 @@ func (t *task) apt(ctx context.Context, name string, args ...string) (out string
 		if containsAny(out, []string{"Could not get lock", "locked by another process"}) {
 			return errors.New("waiting for another program to release apt's lock")
 		}
-		return wait.Permanent(t.explain(out, err))
+		return wait.Permanent(t.aptError(out, err))
 	})
 	return out, err
 }
 
-// explain turns the output of a failed apt-get or dpkg into an error.
-func (t *task) explain(out string, err error) error {
+// aptError turns the output of a failed apt-get or dpkg into an error.
+func (t *task) aptError(out string, err error) error {
 	line := diskFullLine(out)
 	if line == "" {
 		return aptFailure(out, err)
 	}
-	err = fmt.Errorf("%w: %s (%.200s); %s", errDiskFull, t.freeSpace(), line, spaceAdvice)
+	err = fmt.Errorf("%w: %s (%.200s); %s", errDiskFull, t.describeFreeSpace(), line, spaceAdvice)
 	if names := failedPackages(out); len(names) > 0 {
 		return fmt.Errorf("the package %.200s has failed: %w", strings.Join(names, ", "), err)
 	}

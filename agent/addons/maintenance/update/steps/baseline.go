@@ -26,7 +26,7 @@ func (t *task) captureBaseline(ctx context.Context, s api.Status) (*update.Basel
 	if err != nil {
 		return nil, err
 	}
-	b := &update.Baseline{FailedUnits: failed, Starting: t.starting(ctx), Candidate: t.checkCandidate(s) == nil, NodeReady: node.Ready, Workloads: map[string]int{}}
+	b := &update.Baseline{FailedUnits: failed, Starting: t.isStarting(ctx), Candidate: t.checkCandidate(s) == nil, NodeReady: node.Ready, Workloads: map[string]int{}}
 	for name, w := range node.Workloads {
 		if node.Ready && len(w.Local) > 0 {
 			b.Workloads[name] = w.Ready
@@ -86,7 +86,7 @@ func (t *task) verifyUnits(ctx context.Context) error {
 			return wait.Permanent(fmt.Errorf("%s has failed: `systemctl status %s` there shows why, and `sudo systemctl reset-failed %[2]s` accepts it", t.describeUnit(ctx, unit), unit))
 		}
 	}
-	if !t.marker.Baseline.Starting && t.starting(ctx) {
+	if !t.marker.Baseline.Starting && t.isStarting(ctx) {
 		return fmt.Errorf("%s is still booting: `systemctl list-jobs` there shows what it waits for", t.Config.Node)
 	}
 	return nil
@@ -128,7 +128,7 @@ func (t *task) checkCandidate(s api.Status) error {
 	return nil
 }
 
-func (t *task) starting(ctx context.Context) bool {
+func (t *task) isStarting(ctx context.Context) bool {
 	state, _ := t.Run(ctx, "systemctl", "show", "--property=SystemState", "--value") // failedUnits reports a broken systemctl
 	return state == "starting"
 }

@@ -33,7 +33,7 @@ func (t *task) fetchPackages(ctx context.Context) error {
 	if t.WindowEnd.IsZero() && (errors.Is(err, errFetch) || errors.Is(err, errDiskFull)) {
 		return err // an operator is there to fix it
 	}
-	t.skip(&t.marker.Skipped.Host, "no packages were installed: "+err.Error())
+	t.reportSkipped(&t.marker.Skipped.Host, "no packages were installed: "+err.Error())
 	return nil
 }
 
@@ -68,7 +68,7 @@ func (t *task) refreshLists(ctx context.Context) error {
 		return err
 	}
 	reason := cmp.Or(strings.Join(failed, ", "), err.Error())
-	t.skip(&t.marker.Skipped.Sources, fmt.Sprintf("not every apt source was refreshed: %.400s; fix or remove the source in /etc/apt", reason))
+	t.reportSkipped(&t.marker.Skipped.Sources, fmt.Sprintf("not every apt source was refreshed: %.400s; fix or remove the source in /etc/apt", reason))
 	return nil
 }
 
@@ -91,7 +91,7 @@ func (t *task) downloadAvailable(ctx context.Context, log string) error {
 		return err
 	}
 	if len(names) > 0 {
-		t.skip(&t.marker.Skipped.Downloads, fmt.Sprintf("packages that could not be downloaded were kept back: %.300s", strings.Join(names, ", ")))
+		t.reportSkipped(&t.marker.Skipped.Downloads, fmt.Sprintf("packages that could not be downloaded were kept back: %.300s", strings.Join(names, ", ")))
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (t *task) installPackages(ctx context.Context) error {
 	if len(t.newlyBroken(ctx)) > 0 {
 		return err
 	}
-	t.skip(&t.marker.Skipped.Broken, "as before the update, "+err.Error())
+	t.reportSkipped(&t.marker.Skipped.Broken, "as before the update, "+err.Error())
 	return nil
 }
 

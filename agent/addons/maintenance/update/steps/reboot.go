@@ -30,7 +30,7 @@ func (t *task) reboot(ctx context.Context) error {
 	}
 	t.AbortDrain(ctx, t.Name)
 	if !t.Force && ctx.Err() == nil && errors.As(err, new(blockedError)) {
-		t.skip(&t.marker.Skipped.Reboot, "the reboot was postponed: "+err.Error())
+		t.reportSkipped(&t.marker.Skipped.Reboot, "the reboot was postponed: "+err.Error())
 		return nil
 	}
 	if !turnWasOpen { // the host is unchanged, and the baseline would be out of date by the next run

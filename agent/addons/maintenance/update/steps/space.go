@@ -69,9 +69,9 @@ func largestFile(pattern string) (size int64) {
 	return size
 }
 
-// freeSpace describes each file system that an upgrade writes to. The one that ran full may not be so any more, since
+// describeFreeSpace describes each file system that an upgrade writes to. The one that ran full may not be so any more, since
 // the failed program has deleted its partial file.
-func (t *task) freeSpace() string {
+func (t *task) describeFreeSpace() string {
 	var parts []string
 	seen := map[string]bool{}
 	for _, dir := range []string{"/boot", "/boot/firmware", "/", "/usr", "/var", "/var/lib/apt/lists", "/var/cache/apt/archives", "/var/log", "/var/tmp", "/tmp"} {

@@ -32,7 +32,7 @@ func List(open step.Opener) map[string]step.Step {
 		plan.Fetch:   inTurn(step.Transfer, (*task).fetchPackages),
 		plan.Install: inTurn(step.Transfer, (*task).installPackages),
 		plan.Reboot:  inTurn(step.Transfer, (*task).reboot),
-		plan.Renew:   inTurn(2*step.Slow, (*task).renew),
+		plan.Renew:   inTurn(2*step.Slow, (*task).renewCertificates),
 		plan.Check:   inTurn(2*step.Slow, (*task).finishTurn),
 		plan.Replace: inTurn(2*step.Slow, (*task).replaceK3s),
 		plan.Restart: inTurn(step.Slow, (*task).restartK3s),
@@ -79,8 +79,8 @@ func (t *task) withMarker(ctx context.Context, do func(*task, context.Context) e
 
 func (t *task) saveMarker() error { return t.marker.Save(t.Config.DataDir) }
 
-// skip reports what the update leaves out, in the job and in a field of [update.Skipped].
-func (t *task) skip(field *string, reason string) {
+// reportSkipped reports what the update leaves out, in the job and in a field of [update.Skipped].
+func (t *task) reportSkipped(field *string, reason string) {
 	t.Warn(t.Config.Node + ": " + reason)
 	*field = reason
 }

@@ -58,8 +58,8 @@ func (t *task) runningK3s(ctx context.Context) (unit, invocation string) {
 	return "", ""
 }
 
-// renew restarts k3s for new certificates. A master switches over instead: the server renews them when it starts on the standby.
-func (t *task) renew(ctx context.Context) error {
+// renewCertificates restarts k3s for new certificates. A master switches over instead: the server renews them when it starts on the standby.
+func (t *task) renewCertificates(ctx context.Context) error {
 	checkExpiry := func() error {
 		expiry := t.facts(ctx).Expiry
 		if expiry.IsZero() || time.Until(expiry) >= plan.RenewBefore {
