@@ -58,24 +58,24 @@ type Keeper struct {
 	Config
 	node string
 
-	giving sync.Mutex // held while this host sends an archive
-	stage  stage
-	ledger ledger
-	shared shared
-	asked  chan struct{}   // a person wants a backup now
-	noted  chan struct{}   // the job has told something, and may have generated a key
-	ended  context.Context // with the context of Run
-	end    func()
+	sendingArchive  sync.Mutex // held while this host sends an archive
+	stage           stage
+	ledger          ledger
+	expectations    expectationStore
+	backupRequested chan struct{}   // a person wants a backup now
+	noteReceived    chan struct{}   // the job has told something, and may have generated a key
+	ended           context.Context // with the context of Run
+	end             func()
 }
 
 // New makes a Keeper.
 func New(c Config) *Keeper {
-	k := &Keeper{Config: c, node: c.Cluster.Config.Node, asked: make(chan struct{}, 1), stage: stage{kept: make(chan struct{}, 1)}}
+	k := &Keeper{Config: c, node: c.Cluster.Config.Node, backupRequested: make(chan struct{}, 1), stage: stage{kept: make(chan struct{}, 1)}}
 	k.ended, k.end = context.WithCancel(context.Background())
-	k.shared.changed = make(chan struct{}, 1)
-	k.noted = make(chan struct{}, 1)
+	k.expectations.changed = make(chan struct{}, 1)
+	k.noteReceived = make(chan struct{}, 1)
 	k.readLedger()
-	k.readMemory()
+	k.loadExpectation()
 	return k
 }
 
@@ -90,19 +90,19 @@ const (
 
 // Register mounts the streams and calls.
 func (k *Keeper) Register(mux *rpc.Mux) {
-	mux.Stream(api.PathBackupRead, k.passOn(k.sources))
-	mux.Stream(api.PathBackupExamine, k.passOn(k.examiner))
-	mux.Stream(api.PathBackupRestore, k.passOn(restorer))
-	mux.Stream(api.PathBackupNote, k.takeNote)
-	mux.Serve(api.PathBackupRead, rpc.AmongServers, k.forMembers(k.give))
-	mux.Serve(api.PathBackupExamine, rpc.AmongServers, k.forMembers(k.examine))
-	mux.Serve(api.PathBackupRestore, rpc.AmongServers, k.forMembers(k.restore))
+	mux.Stream(api.PathBackupRead, k.forwardingHandler(k.sourceHosts))
+	mux.Stream(api.PathBackupExamine, k.forwardingHandler(k.examiningHost))
+	mux.Stream(api.PathBackupRestore, k.forwardingHandler(restoringHost))
+	mux.Stream(api.PathBackupNote, k.handleNote)
+	mux.Serve(api.PathBackupRead, rpc.AmongServers, k.memberHandler(k.streamArchive))
+	mux.Serve(api.PathBackupExamine, rpc.AmongServers, k.memberHandler(k.examine))
+	mux.Serve(api.PathBackupRestore, rpc.AmongServers, k.memberHandler(k.restore))
 	mux.Port.Uploads = append(mux.Port.Uploads, api.PathBackupExamine)
-	rpc.Handle(mux, PathKeys, rpc.AmongServers, k.giveKeys)
-	rpc.Handle(mux, PathList, rpc.Members, func(context.Context, string, cluster.Empty) (api.Backups, error) { return k.own(), nil })
-	rpc.Handle(mux, PathBegin, rpc.AmongServers, k.beginFor)
-	rpc.Handle(mux, PathExpectation, rpc.MemberToServer, k.giveExpectation)
-	rpc.Handle(mux, PathGeneratedKeys, rpc.AmongServers, k.giveGeneratedKeys)
+	rpc.Handle(mux, PathKeys, rpc.AmongServers, k.handleClusterKeys)
+	rpc.Handle(mux, PathList, rpc.Members, func(context.Context, string, cluster.Empty) (api.Backups, error) { return k.ownBackups(), nil })
+	rpc.Handle(mux, PathBegin, rpc.AmongServers, k.handleBackupRequest)
+	rpc.Handle(mux, PathExpectation, rpc.MemberToServer, k.handleExpectation)
+	rpc.Handle(mux, PathGeneratedKeys, rpc.AmongServers, k.handleGeneratedKeys)
 	mux.Questions = append(mux.Questions, server.Answer(api.PathBackups, k.list))
 }
 
@@ -110,17 +110,17 @@ func (k *Keeper) Register(mux *rpc.Mux) {
 func (k *Keeper) Run(ctx context.Context) error {
 	context.AfterFunc(ctx, k.end)
 	var wg sync.WaitGroup
-	wg.Go(func() { k.tidy(ctx) })
+	wg.Go(func() { k.cleanStage(ctx) })
 	wg.Go(func() { k.shareExpectation(ctx) })
 	wg.Go(func() { k.shareKeys(ctx) })
-	k.keepSchedule(ctx)
+	k.runSchedule(ctx)
 	wg.Wait()
 	return nil
 }
 
-// passOn returns the handler for a stream of root on this host. It passes the stream to the first of some members
+// forwardingHandler returns the handler for a stream of root on this host. It passes the stream to the first of some members
 // that takes it, which may be this host. A request with a body can go to one only.
-func (k *Keeper) passOn(to func(context.Context, url.Values) ([]string, error)) http.HandlerFunc {
+func (k *Keeper) forwardingHandler(to func(context.Context, url.Values) ([]string, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		who, _ := api.WhoOf(r.Context())
 		q := r.URL.Query()
@@ -135,7 +135,7 @@ func (k *Keeper) passOn(to func(context.Context, url.Values) ([]string, error)) 
 			}
 			return k.openFirst(r, nodes, q)
 		})
-		k.note(who, actionOf(r.URL.Path, q), q.Get(api.ParamFile), err)
+		k.auditStep(who, auditAction(r.URL.Path, q), q.Get(api.ParamFile), err)
 	}
 }
 
@@ -152,8 +152,7 @@ func (k *Keeper) openFirst(r *http.Request, nodes []string, q url.Values) (io.Re
 	return nil, errors.New(strings.Join(refusals, "; "))
 }
 
-// actionOf names a stream in the audit.
-func actionOf(path string, q url.Values) string {
+func auditAction(path string, q url.Values) string {
 	switch {
 	case path == api.PathBackupRead:
 		return "backup read"
@@ -167,8 +166,7 @@ func actionOf(path string, q url.Values) string {
 	return "restore"
 }
 
-// note writes a step of a person on this host into the audit.
-func (k *Keeper) note(who api.Who, action, target string, err error) {
+func (k *Keeper) auditStep(who api.Who, action, target string, err error) {
 	r := audit.Record{By: who.Name, From: who.From, Action: action, Target: target, Outcome: api.Carried}
 	if err != nil {
 		r.Outcome, r.Why = api.Refused, err.Error()
@@ -176,12 +174,12 @@ func (k *Keeper) note(who api.Who, action, target string, err error) {
 	k.Audit.Note(r)
 }
 
-// work checks a stream, and returns the function that answers it, which is then called.
-type work func(ctx context.Context, q url.Values, body io.Reader) (answer func(io.Writer) error, err error)
+// streamHandler checks a stream, and returns the function that answers it, which is then called.
+type streamHandler func(ctx context.Context, q url.Values, body io.Reader) (answer func(io.Writer) error, err error)
 
-// forMembers returns the handler for a stream that a member passes on. The audit here has it, too: a member in wrong
+// memberHandler returns the handler for a stream that a member passes on. The audit here has it, too: a member in wrong
 // hands would not record it.
-func (k *Keeper) forMembers(begin work) http.Handler {
+func (k *Keeper) memberHandler(begin streamHandler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := server.LiftLimits(r.Context(), w)
 		defer cancel()
@@ -205,7 +203,7 @@ func (k *Keeper) forMembers(begin work) http.Handler {
 		} else {
 			err = server.Stream(w, answer)
 		}
-		k.Audit.RecordForwarded(from, by, actionOf(r.URL.Path, q), sanitize.Line(q.Get(api.ParamFile), 256), "", err)
+		k.Audit.RecordForwarded(from, by, auditAction(r.URL.Path, q), sanitize.Line(q.Get(api.ParamFile), 256), "", err)
 	})
 }
 

@@ -39,8 +39,8 @@ type stage struct {
 	kept        chan struct{} // one has begun to wait
 }
 
-// examiner returns the host that examines a backup. A check spares the master; a restore happens there.
-func (k *Keeper) examiner(ctx context.Context, q url.Values) ([]string, error) {
+// examiningHost returns the host that examines a backup. A check spares the master; a restore happens there.
+func (k *Keeper) examiningHost(ctx context.Context, q url.Values) ([]string, error) {
 	standbys, master, err := k.candidates(ctx)
 	switch {
 	case err != nil:
@@ -78,7 +78,7 @@ func (k *Keeper) examine(ctx context.Context, q url.Values, body io.Reader) (fun
 		defer s.mu.Unlock()
 		defer stop()
 		out := json.NewEncoder(w)
-		found, err := k.try(ctx, on, c, q, func(step string) { _ = out.Encode(api.Progress{Step: step}) }) // the last line tells of an error
+		found, err := k.runChecks(ctx, on, c, q, func(step string) { _ = out.Encode(api.Progress{Step: step}) }) // the last line tells of an error
 		if why := context.Cause(ctx); why != nil {
 			err = why
 		}
@@ -100,8 +100,7 @@ func (k *Keeper) examine(ctx context.Context, q url.Values, body io.Reader) (fun
 	}, nil
 }
 
-// try does all that a backup on a stage is examined for.
-func (k *Keeper) try(ctx context.Context, on *host.Stage, c *archive.Contents, q url.Values, step func(string)) (found api.Examined, err error) {
+func (k *Keeper) runChecks(ctx context.Context, on *host.Stage, c *archive.Contents, q url.Values, step func(string)) (found api.Examined, err error) {
 	master, restores := k.holdsTerm(), q.Get(api.ParamFor) != api.ForCheck
 	found = api.Examined{Node: k.node, NoMaster: restores && !master}
 	identity, _, err := staging.Refreshed(c, time.Now(), staging.Move{})
@@ -160,8 +159,8 @@ func (k *Keeper) chooseKeys(ctx context.Context, c *archive.Contents, then files
 	return then, nil
 }
 
-// tidy removes what an earlier agent has left unpacked, and a backup that nobody has restored in time.
-func (k *Keeper) tidy(ctx context.Context) {
+// cleanStage removes what an earlier agent has left unpacked, and a backup that nobody has restored in time.
+func (k *Keeper) cleanStage(ctx context.Context) {
 	if k.Host == nil || k.Host.Saver == nil {
 		return
 	}
@@ -178,7 +177,7 @@ func (k *Keeper) tidy(ctx context.Context) {
 			k.Cluster.Log.Warn("what is left of a backup was not removed", "folder", filepath.Join(k.Cluster.Config.DataDir, name), "err", err)
 		}
 	}
-	remove(host.SnapshotStage, &k.giving, "")
+	remove(host.SnapshotStage, &k.sendingArchive, "")
 	remove(StageName, &k.stage.mu, "")
 	if unlock, err := staging.LockOpening(k.Cluster.Config.DataDir); err == nil { // its command was killed
 		remove(staging.Opened, new(sync.Mutex), "")

@@ -10,8 +10,8 @@ import (
 // dueGrace is how late a backup may be while its host is away, so that a reboot at the time of the backup raises nothing.
 const dueGrace = 2 * time.Hour
 
-// routine describes the scheduled backups of a host. The zero value means that it has none.
-type routine struct {
+// hostSchedule describes the scheduled backups of a host. The zero value means that it has none.
+type hostSchedule struct {
 	Node   string        `json:"node"`
 	Folder string        `json:"folder"`
 	Every  time.Duration `json:"every"`
@@ -22,12 +22,11 @@ type routine struct {
 	Encrypted bool   `json:"encrypted,omitempty"`
 }
 
-// routineOf returns the routine of a writer, which may be nil.
-func routineOf(w *api.BackupWriter) routine {
+func scheduleOf(w *api.BackupWriter) hostSchedule {
 	if !isScheduled(w) {
-		return routine{}
+		return hostSchedule{}
 	}
-	r := routine{Node: w.Node, Folder: w.Folder, Every: time.Duration(w.Every * float64(time.Second))}
+	r := hostSchedule{Node: w.Node, Folder: w.Folder, Every: time.Duration(w.Every * float64(time.Second))}
 	if b := w.Newest; b != nil {
 		r.File = b.File
 		r.At = b.At.Unix()
@@ -43,29 +42,28 @@ func isScheduled(w *api.BackupWriter) bool { return w != nil && w.Folder != "" &
 // Of two, the one with the higher version counts.
 type expectation struct {
 	// Version counts the changes. Its low bits are random, so that two hosts which change it at once do not tie.
-	Version uint64  `json:"version"`
-	Changed int64   `json:"changed"`          // Unix time
-	Routine routine `json:"routine,omitzero"` // zero = no backups are expected
+	Version uint64       `json:"version"`
+	Changed int64        `json:"changed"`          // Unix time
+	Routine hostSchedule `json:"routine,omitzero"` // zero = no backups are expected
 }
 
 // followedBy returns the expectation that replaces e.
-func (e expectation) followedBy(r routine, now time.Time, random uint16) expectation {
+func (e expectation) followedBy(r hostSchedule, now time.Time, random uint16) expectation {
 	return expectation{Version: (e.Version>>16+1)<<16 | uint64(random), Changed: now.Unix(), Routine: r}
 }
 
-// memory is what one host stores of the expectation.
-type memory struct {
+type storedExpectation struct {
 	Cluster  string      `json:"cluster"` // its ID: a host that joins another cluster takes nothing along
 	Expected expectation `json:"expected"`
 	// Announced is the last routine of this host. It outlasts the schedule, and so tells a host whose owner has turned
 	// that off from a new card that never had one.
-	Announced routine `json:"announced,omitzero"`
+	Announced hostSchedule `json:"announced,omitzero"`
 }
 
 // reconciled returns the memory of the host node, whose backups own describes. own may be nil.
-func (m memory) reconciled(node string, own *api.BackupWriter, now time.Time, random uint16) memory {
+func (m storedExpectation) reconciled(node string, own *api.BackupWriter, now time.Time, random uint16) storedExpectation {
 	expected := m.Expected.Routine
-	actual := routineOf(own)
+	actual := scheduleOf(own)
 	if isScheduled(own) {
 		// Another writer's routine gives way only to news, or the two would replace each other without end.
 		if actual != expected && (actual != m.Announced || expected.Node == "" || expected.Node == node) {
@@ -76,14 +74,14 @@ func (m memory) reconciled(node string, own *api.BackupWriter, now time.Time, ra
 	}
 	turnedOff := m.Announced.Node == node || (own != nil && own.Folder != "")
 	if turnedOff && expected.Node == node {
-		m.Expected = m.Expected.followedBy(routine{}, now, random)
+		m.Expected = m.Expected.followedBy(hostSchedule{}, now, random)
 	}
 	return m
 }
 
-// missing describes the expected writer while no host reports a schedule; otherwise it returns nil. answers has an entry
+// missingWriter describes the expected writer while no host reports a schedule; otherwise it returns nil. answers has an entry
 // for each member that can tell of its backups, which is nil if it has none. removed is about the expected writer.
-func (e expectation) missing(answers map[string]*api.BackupWriter, removed bool, now time.Time) *api.BackupWriter {
+func (e expectation) missingWriter(answers map[string]*api.BackupWriter, removed bool, now time.Time) *api.BackupWriter {
 	r := e.Routine
 	if r.Node == "" {
 		return nil

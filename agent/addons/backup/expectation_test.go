@@ -35,7 +35,7 @@ func TestReconciled(t *testing.T) {
 		{"a new card that writes on request", x, nil, &api.BackupWriter{Node: "x", Folder: "/media/usb"}, "", true},
 		{"restored from a backup with the memory of y", y, y, nil, "y", false},
 	} {
-		before := memory{Expected: expectation{Version: 1<<17 - 1, Routine: routineOf(tt.expected)}, Announced: routineOf(tt.announced)}
+		before := storedExpectation{Expected: expectation{Version: 1<<17 - 1, Routine: scheduleOf(tt.expected)}, Announced: scheduleOf(tt.announced)}
 		after := before.reconciled("x", tt.own, noon, 0)
 		if after.Expected.Routine.Node != tt.want || (after.Expected.Version > before.Expected.Version) != tt.changes {
 			t.Errorf("%s: got %+v", tt.name, after)
@@ -49,7 +49,7 @@ func TestReconciled(t *testing.T) {
 func TestMissing(t *testing.T) {
 	type answers = map[string]*api.BackupWriter
 	x := scheduledWriter("x", noon)
-	e := expectation{}.followedBy(routineOf(x), noon, 0)
+	e := expectation{}.followedBy(scheduleOf(x), noon, 0)
 	byHand := &api.BackupWriter{Node: "x", Newest: &api.Backup{File: "by hand", At: noon.Add(time.Hour)}}
 	for _, tt := range []struct {
 		name    string
@@ -68,7 +68,7 @@ func TestMissing(t *testing.T) {
 		{"turned off a moment ago", answers{"x": {Node: "x", Newest: x.Newest}}, false, 0, ""},
 	} {
 		got := ""
-		if w := e.missing(tt.answers, tt.removed, noon.Add(tt.after)); w != nil {
+		if w := e.missingWriter(tt.answers, tt.removed, noon.Add(tt.after)); w != nil {
 			got = string(w.Missing) + " " + w.Newest.File
 			for _, p := range w.Problems {
 				got += " " + string(p.Code)
@@ -92,7 +92,7 @@ func TestConcluded(t *testing.T) {
 		{lacking, true, exit, api.BackupIncomplete},
 		{api.BackupNote{Written: &api.Backup{}}, true, exit, api.BackupFailed},
 	} {
-		if got := concluded(api.BackupRequest{}, tt.result, tt.wantsData, tt.err); got.Outcome != tt.want {
+		if got := withResult(api.BackupRequest{}, tt.result, tt.wantsData, tt.err); got.Outcome != tt.want {
 			t.Errorf("%+v: got %+v", tt, got)
 		}
 	}

@@ -24,8 +24,8 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// sources lists the hosts to ask for the data: the master is the last.
-func (k *Keeper) sources(ctx context.Context, _ url.Values) ([]string, error) {
+// sourceHosts lists the hosts to ask for the data: the master is the last.
+func (k *Keeper) sourceHosts(ctx context.Context, _ url.Values) ([]string, error) {
 	nodes, master, err := k.candidates(ctx)
 	if master != "" {
 		nodes = append(nodes, master)
@@ -33,8 +33,8 @@ func (k *Keeper) sources(ctx context.Context, _ url.Values) ([]string, error) {
 	return nodes, err
 }
 
-// unfit returns why this host's data must not go into a backup now.
-func (k *Keeper) unfit() error {
+// checkFitForBackup returns why this host's data must not go into a backup now.
+func (k *Keeper) checkFitForBackup() error {
 	pos, phase := k.Host.Follower.Position(), k.Cluster.Phase()
 	switch {
 	case phase == lease.Master:
@@ -49,25 +49,25 @@ func (k *Keeper) unfit() error {
 	return nil
 }
 
-// give sends a bare archive.
-func (k *Keeper) give(ctx context.Context, q url.Values, _ io.Reader) (func(io.Writer) error, error) {
-	if err := k.unfit(); err != nil {
+// streamArchive sends a bare archive.
+func (k *Keeper) streamArchive(ctx context.Context, q url.Values, _ io.Reader) (func(io.Writer) error, error) {
+	if err := k.checkFitForBackup(); err != nil {
 		return nil, err
 	}
-	if !k.giving.TryLock() {
+	if !k.sendingArchive.TryLock() {
 		return nil, errors.New("it gives another backup at the moment")
 	}
 	own := k.Cluster.Phase() == lease.Master
 	ctx, stop := k.whilePhaseLasts(ctx)
-	c, err := k.contents(ctx, own, q.Get(api.ParamBy)) // before the answer begins, so that the next host is asked
+	c, err := k.gatherContents(ctx, own, q.Get(api.ParamBy)) // before the answer begins, so that the next host is asked
 	if err != nil {
 		stop()
-		k.giving.Unlock()
+		k.sendingArchive.Unlock()
 		return nil, err
 	}
 	c.Applications = q[api.ParamApp]
 	return func(w io.Writer) error {
-		defer k.giving.Unlock()
+		defer k.sendingArchive.Unlock()
 		defer stop()
 		err := k.Host.Saver.Image(ctx, own, func(image revlog.Image) error {
 			c.At, c.Term, c.Revision, c.DatastoreBytes = k.Cluster.Now().UTC().Truncate(time.Second), image.Notes.Term, image.Head, image.Size
@@ -101,8 +101,8 @@ func countUserObjects(keys []string) *int64 {
 	return &count
 }
 
-// contents gathers all of a backup but its database.
-func (k *Keeper) contents(ctx context.Context, own bool, by string) (archive.Contents, error) {
+// gatherContents gathers all of a backup but its database.
+func (k *Keeper) gatherContents(ctx context.Context, own bool, by string) (archive.Contents, error) {
 	cfg := k.Cluster.Live.Load()
 	cp := cfg.Candidate.ControlPlane
 	c := archive.Contents{Files: map[string][]byte{archive.ConfigFile: k.configText()},
@@ -120,7 +120,7 @@ func (k *Keeper) contents(ctx context.Context, own bool, by string) (archive.Con
 	}
 	c.Version, c.Address, c.Programs, c.Links = settings.Version, settings.Address, settings.Programs, settings.Links
 	c.Put(archive.SettingsDir, settings.Files)
-	keys, err := k.keys(ctx, by)
+	keys, err := k.clusterKeys(ctx, by)
 	if err != nil {
 		return c, err
 	}
@@ -168,8 +168,8 @@ func (k *Keeper) configText() []byte {
 	return text
 }
 
-// keys returns the keys of the cluster. A candidate lacks them for seconds after its promotion, and beside voters of release 9.
-func (k *Keeper) keys(ctx context.Context, by string) (keys peer.Keys, err error) {
+// clusterKeys returns the keys of the cluster. A candidate lacks them for seconds after its promotion, and beside voters of release 9.
+func (k *Keeper) clusterKeys(ctx context.Context, by string) (keys peer.Keys, err error) {
 	if keys, err = peer.ReadKeys(k.Cluster.Config.Peer.PKIDir, k.Cluster.Config.Gossip.KeyFile); err == nil {
 		return keys, nil
 	}
@@ -185,7 +185,7 @@ type keysRequest struct {
 	By string `json:"by"`
 }
 
-func (k *Keeper) giveKeys(ctx context.Context, from string, in keysRequest) (keys peer.Keys, err error) {
+func (k *Keeper) handleClusterKeys(ctx context.Context, from string, in keysRequest) (keys peer.Keys, err error) {
 	if err = k.Cluster.RequireEnrolled(ctx, from); err == nil && !k.Cluster.InRaft(from) {
 		err = fmt.Errorf("%s is no candidate", from)
 	}

@@ -23,10 +23,10 @@ func (r record) newest(now time.Time, wanted func(api.Backup) bool) *api.Backup 
 	return nil
 }
 
-// judge describes the backups of a host, with what a person has to mend.
-func (r record) judge(node string, conf config.Backup, now time.Time) api.BackupWriter {
+// writerStatus describes the backups of a host, with what a person has to mend.
+func (r record) writerStatus(node string, conf config.Backup, now time.Time) api.BackupWriter {
 	w := api.BackupWriter{Node: node, Folder: conf.Folder, Newest: r.newest(now, api.Backup.Good), Started: r.newest(now, api.Backup.Started)}
-	w.StoredKey, w.Unencrypted = r.StoredKey, r.unencrypted()
+	w.StoredKey, w.Unencrypted = r.StoredKey, r.unencryptedDirs()
 	warn := func(code api.Code, what, why, do string) {
 		w.Problems = append(w.Problems, api.Problem{Severity: api.Warning, Code: code, Values: api.Values{Node: node}, What: what, Why: why, Do: do})
 	}
@@ -47,7 +47,7 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 	w.DataUndecided = r.LeftDataOut && !conf.ApplicationsSet && conf.Every > 0
 	w.Applications = conf.Applications && !w.DataUndecided
 	if w.DataUndecided {
-		warn(api.CodeBackupUndecided, "the scheduled backups on "+node+" lack the data of "+r.leftOut(), "they were set up when that was the default",
+		warn(api.CodeBackupUndecided, "the scheduled backups on "+node+" lack the data of "+r.omittedServices(), "they were set up when that was the default",
 			"to include it, type `sudo relevo backup --nightly` on "+node+"; to do without it, `sudo relevo backup --nightly --applications=false`")
 	}
 	olderThan := func(b *api.Backup, limit time.Duration) bool {
@@ -57,7 +57,7 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 	checked := r.newest(now, func(b api.Backup) bool { return b.Checked != nil })
 	switch {
 	case olderThan(w.Newest, 2*conf.Every):
-		warn(api.CodeBackupOld, "there is no recent backup: "+lastGood(w.Newest, node, now), cmp.Or(r.Failure, "none has come of the tries since"), again+", and mend what it says")
+		warn(api.CodeBackupOld, "there is no recent backup: "+describeLastGood(w.Newest, node, now), cmp.Or(r.Failure, "none has come of the tries since"), again+", and mend what it says")
 	case r.Failure != "":
 		warn(api.CodeBackupFailed, "the last backup on "+node+" has failed", r.Failure, "mend that, and "+again)
 	case w.Applications && w.Newest != nil && w.Newest.Lacks != "":
@@ -78,8 +78,8 @@ func (r record) judge(node string, conf config.Backup, now time.Time) api.Backup
 	return w
 }
 
-// leftOut names the services that the last incomplete backup lacks.
-func (r record) leftOut() string {
+// omittedServices names the services that the last incomplete backup lacks.
+func (r record) omittedServices() string {
 	for _, b := range r.Backups {
 		if len(b.WithoutData) > 0 {
 			return api.AppPaths(b.WithoutData)
@@ -99,7 +99,7 @@ func (r record) whyKeyIsNeeded() string {
 	return ""
 }
 
-func lastGood(b *api.Backup, node string, now time.Time) string {
+func describeLastGood(b *api.Backup, node string, now time.Time) string {
 	if b == nil {
 		return node + " has never written a good one"
 	}

@@ -70,10 +70,10 @@ func TestJudge(t *testing.T) {
 	} {
 		var r record
 		for _, n := range tt.notes {
-			r = r.with(n, "/media/usb", noon)
+			r = r.withNote(n, "/media/usb", noon)
 		}
 		got := ""
-		for _, p := range r.judge("pi3", nightly(), noon).Problems {
+		for _, p := range r.writerStatus("pi3", nightly(), noon).Problems {
 			got += p.What + ": " + p.Why + "\n"
 		}
 		if !strings.Contains(got, tt.says) || (got == "") != (tt.says == "") {
@@ -85,12 +85,12 @@ func TestJudge(t *testing.T) {
 // TestJudgeData: only a board that is meant to write the data of applications warns when it is lacking.
 func TestJudgeData(t *testing.T) {
 	started, conf := &api.Rehearsal{OK: true}, nightly()
-	r := record{}.with(api.BackupNote{Folder: conf.Folder, Written: &api.Backup{File: "f", At: noon, Checked: started, WithData: []string{"git"}}}, conf.Folder, noon)
-	damaged := r.with(api.BackupNote{Checked: &api.Backup{File: "f", Checked: started, WithoutData: []string{"git"}, Lacks: "it lacks git"}}, conf.Folder, noon)
+	r := record{}.withNote(api.BackupNote{Folder: conf.Folder, Written: &api.Backup{File: "f", At: noon, Checked: started, WithData: []string{"git"}}}, conf.Folder, noon)
+	damaged := r.withNote(api.BackupNote{Checked: &api.Backup{File: "f", Checked: started, WithoutData: []string{"git"}, Lacks: "it lacks git"}}, conf.Folder, noon)
 	conf.Applications = false
-	unasked := damaged.judge("pi3", conf, noon).Problems
+	unasked := damaged.writerStatus("pi3", conf, noon).Problems
 	conf.Applications = true
-	if whole, got := r.judge("pi3", conf, noon).Problems, damaged.judge("pi3", conf, noon).Problems; len(unasked)+len(whole) > 0 || len(got) != 1 || got[0].Why != "it lacks git" {
+	if whole, got := r.writerStatus("pi3", conf, noon).Problems, damaged.writerStatus("pi3", conf, noon).Problems; len(unasked)+len(whole) > 0 || len(got) != 1 || got[0].Why != "it lacks git" {
 		t.Errorf("not asked for: %v; whole: %v; damaged: %v", unasked, whole, got)
 	}
 }
@@ -111,13 +111,13 @@ func TestScheduleOfRelease9AsksAboutData(t *testing.T) {
 		asks, withData bool
 	}{
 		"unanswered":          {record: old, conf: nightly(), asks: true},
-		"after one by hand":   {record: old.with(whole, "/media/usb", noon).upgraded(), conf: nightly(), asks: true},
+		"after one by hand":   {record: old.withNote(whole, "/media/usb", noon).upgraded(), conf: nightly(), asks: true},
 		"declined":            {record: old, conf: answered(false)},
 		"accepted":            {record: old, conf: answered(true), withData: true},
 		"without any service": {record: record{Folder: "/media/usb", Since: noon}.upgraded(), conf: nightly(), withData: true},
-		"a new schedule":      {record: record{}.upgraded().with(api.BackupNote{Folder: "/media/usb", Written: &lacking}, "", noon).upgraded(), conf: nightly(), withData: true},
+		"a new schedule":      {record: record{}.upgraded().withNote(api.BackupNote{Folder: "/media/usb", Written: &lacking}, "", noon).upgraded(), conf: nightly(), withData: true},
 	} {
-		w := tt.record.judge("pi3", tt.conf, noon)
+		w := tt.record.writerStatus("pi3", tt.conf, noon)
 		asks := slices.ContainsFunc(w.Problems, func(p api.Problem) bool {
 			return p.Code == api.CodeBackupUndecided && strings.HasSuffix(p.What, "data of wiki/db")
 		})
@@ -154,7 +154,7 @@ func TestCountUserObjects(t *testing.T) {
 // TestNotePlan: `relevo backup prune` updates the list, and does not hide that the last backup has failed.
 func TestNotePlan(t *testing.T) {
 	r := record{Folder: "/mnt", Failure: "full", Backups: []api.Backup{{File: "new"}, {File: "old"}}}
-	r = r.with(api.BackupNote{Pruned: []string{"old"}, Plan: []api.Backup{{File: "new", Retention: "keep"}}}, "/mnt", time.Now())
+	r = r.withNote(api.BackupNote{Pruned: []string{"old"}, Plan: []api.Backup{{File: "new", Retention: "keep"}}}, "/mnt", time.Now())
 	if len(r.Backups) != 1 || r.Backups[0].Retention != "keep" || r.Failure != "full" {
 		t.Errorf("%+v", r)
 	}
@@ -178,8 +178,8 @@ func TestJudgeKey(t *testing.T) {
 		{written(api.Backup{Encrypted: true, Key: "age1a"}), ""},
 		{written(api.Backup{Encrypted: true, Key: "age1b"}), "cannot be opened"},
 	} {
-		r = r.with(step.note, "/media/usb", noon)
-		w := r.judge("pi1", nightly(), noon)
+		r = r.withNote(step.note, "/media/usb", noon)
+		w := r.writerStatus("pi1", nightly(), noon)
 		asks := len(w.Problems) == 1 && w.Problems[0].Code == api.CodeBackupKey && strings.Contains(w.Problems[0].Why, step.why)
 		if asks != (step.why != "") || !slices.Equal(w.Unencrypted, []string{"/media/usb"}) {
 			t.Errorf("after note %d: %+v, want %q", i, w, step.why)

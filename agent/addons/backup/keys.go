@@ -86,7 +86,7 @@ func (k *Keeper) shareKeys(ctx context.Context) {
 		case <-ctx.Done():
 		case <-retry:
 		case <-gossiped:
-		case <-k.noted:
+		case <-k.noteReceived:
 			held = nil
 		}
 	}
@@ -125,8 +125,8 @@ type generatedKeys struct {
 	Text string `json:"text"` // see [job.Keyring.Text]
 }
 
-// giveGeneratedKeys answers a candidate. The audit has each key that leaves this host.
-func (k *Keeper) giveGeneratedKeys(ctx context.Context, from string, in keysWanted) (out generatedKeys, err error) {
+// handleGeneratedKeys answers a candidate. The audit has each key that leaves this host.
+func (k *Keeper) handleGeneratedKeys(ctx context.Context, from string, in keysWanted) (out generatedKeys, err error) {
 	if err := k.Cluster.RequireEnrolled(ctx, from); err != nil {
 		return out, err
 	}

@@ -78,8 +78,8 @@ func (r record) upgraded() record {
 	return r
 }
 
-// unencrypted returns the directories with backups that are not encrypted, or that had some before a disk was swapped.
-func (r record) unencrypted() []string {
+// unencryptedDirs returns the directories with backups that are not encrypted, or that had some before a disk was swapped.
+func (r record) unencryptedDirs() []string {
 	dirs := slices.Clone(r.Unencrypted)
 	for _, b := range r.Backups {
 		if dir := filepath.Dir(b.File); !b.Encrypted && !slices.Contains(dirs, dir) {
@@ -89,9 +89,9 @@ func (r record) unencrypted() []string {
 	return dirs[max(0, len(dirs)-maxUnencrypted):]
 }
 
-// with returns the record after a note. directory is that of the configuration.
-func (r record) with(n api.BackupNote, folder string, now time.Time) record {
-	r.StoredKey, r.Unencrypted = cmp.Or(n.StoredKey, r.StoredKey), r.unencrypted()
+// withNote returns the record after a note. folder is that of the configuration.
+func (r record) withNote(n api.BackupNote, folder string, now time.Time) record {
+	r.StoredKey, r.Unencrypted = cmp.Or(n.StoredKey, r.StoredKey), r.unencryptedDirs()
 	r.Backups = slices.DeleteFunc(slices.Clone(r.Backups), func(b api.Backup) bool { return slices.Contains(n.Pruned, b.File) || slices.Contains(n.Gone, b.File) })
 	for i, b := range r.Backups {
 		if n.Checked != nil && b.File == n.Checked.File {
@@ -124,8 +124,7 @@ func (r record) with(n api.BackupNote, folder string, now time.Time) record {
 	return r
 }
 
-// takeNote hears from the job what became of a backup.
-func (k *Keeper) takeNote(w http.ResponseWriter, r *http.Request) {
+func (k *Keeper) handleNote(w http.ResponseWriter, r *http.Request) {
 	var n api.BackupNote
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxLedger)).Decode(&n); err != nil {
 		server.Refuse(w, fmt.Errorf("the note is not understood: %w", err))
@@ -133,49 +132,49 @@ func (k *Keeper) takeNote(w http.ResponseWriter, r *http.Request) {
 	}
 	sanitize.All(&n, sanitize.MaxItems)
 	who, _ := api.WhoOf(r.Context())
-	if err := k.keep(who, n); err != nil {
+	if err := k.recordNote(who, n); err != nil {
 		server.Refuse(w, err)
 	}
 }
 
-// keep writes a note into the ledger and the audit, and tells the hooks.
-func (k *Keeper) keep(who api.Who, n api.BackupNote) error {
-	wait.Wake(k.noted)
+// recordNote writes a note into the ledger and the audit, and tells the hooks.
+func (k *Keeper) recordNote(who api.Who, n api.BackupNote) error {
+	wait.Wake(k.noteReceived)
 	if n.NewKey {
 		return nil
 	}
 	if n.Opened != "" {
-		k.note(who, "backup open", n.Opened, nil)
+		k.auditStep(who, "backup open", n.Opened, nil)
 		return nil
 	}
 	e := hooks.Event{Event: hooks.Backup, Node: k.node, Status: "failed", Term: k.Cluster.Term.Load()}
 	switch b := n.Written; {
 	case b != nil && b.Good():
 		e.Status, e.File, e.Subject, e.Message = "ok", b.File, k.node+" has written the backup "+b.File, b.Lacks
-		k.note(who, "backup write", b.File, nil)
+		k.auditStep(who, "backup write", b.File, nil)
 	case b != nil:
 		e.File, e.Subject, e.Message = b.File, "the control plane does not start on the backup "+b.File, b.Checked.Error
-		k.note(who, "backup write", b.File, errors.New(e.Message))
+		k.auditStep(who, "backup write", b.File, errors.New(e.Message))
 	case n.StoredKey != "":
-		k.note(who, "backup key confirm", n.StoredKey, nil)
+		k.auditStep(who, "backup key confirm", n.StoredKey, nil)
 	case n.Failure != "":
 		e.Subject, e.Message = k.node+" could not write a backup", n.Failure
-		k.note(who, "backup write", n.Folder, errors.New(n.Failure))
+		k.auditStep(who, "backup write", n.Folder, errors.New(n.Failure))
 	}
 	if len(n.Pruned) > 0 {
-		k.note(who, "backup prune", fmt.Sprintf("%d in %s", len(n.Pruned), filepath.Dir(n.Pruned[0])), nil)
+		k.auditStep(who, "backup prune", fmt.Sprintf("%d in %s", len(n.Pruned), filepath.Dir(n.Pruned[0])), nil)
 	}
 	l := &k.ledger
 	l.mu.Lock()
 	repeats := n.Failure != "" && n.Failure == l.Failure && len(n.Gone) == 0 // the job tries again every hour
 	folder := k.Cluster.Live.Load().Backup.Folder
-	l.record = l.with(n, folder, k.Cluster.Now().UTC())
+	l.record = l.withNote(n, folder, k.Cluster.Now().UTC())
 	if (n.Written != nil && !n.Written.Manual) || (n.Failure != "" && n.Folder == folder) { // not of a backup by hand meanwhile
 		l.result = &n
 	}
 	text, err := json.Marshal(l.record)
 	l.mu.Unlock()
-	wait.Wake(k.shared.changed)
+	wait.Wake(k.expectations.changed)
 	if repeats {
 		return nil
 	}
@@ -207,7 +206,7 @@ func (k *Keeper) Writer() *api.BackupWriter {
 	if inVain { // Its schedule must not count as the cluster's.
 		conf.Folder = ""
 	}
-	w := r.judge(k.node, conf, k.Cluster.Now())
+	w := r.writerStatus(k.node, conf, k.Cluster.Now())
 	if inVain {
 		w.Problems = append(w.Problems, api.Problem{
 			Severity: api.Warning,
@@ -225,7 +224,7 @@ func (k *Keeper) Writer() *api.BackupWriter {
 	return &w
 }
 
-func (k *Keeper) own() (out api.Backups) {
+func (k *Keeper) ownBackups() (out api.Backups) {
 	if w := k.Writer(); w != nil {
 		k.ledger.mu.Lock()
 		defer k.ledger.mu.Unlock()
@@ -234,8 +233,8 @@ func (k *Keeper) own() (out api.Backups) {
 	return out
 }
 
-// owner differs for a cluster that was founded again (ID), one restored on a new host (name), and a copied card (hardware).
-func (k *Keeper) owner() string {
+// ownerID differs for a cluster that was founded again (ID), one restored on a new host (name), and a copied card (hardware).
+func (k *Keeper) ownerID() string {
 	sum := sha256.Sum256(fmt.Appendln(nil, k.Cluster.Identity.ClusterID(), k.Cluster.Machine))
 	return fmt.Sprintf("%s-%x", k.node, sum[:8])
 }
@@ -245,7 +244,7 @@ func (k *Keeper) list(ctx context.Context) (api.Backups, error) {
 	if k.Cluster.Identity.Guest() {
 		return api.Backups{}, fmt.Errorf("%s is a guest in this cluster, and gets no backups", k.node)
 	}
-	all := api.Backups{Backups: []api.Backup{}, Writers: []api.BackupWriter{}, Owner: k.owner(), ClusterID: k.Cluster.Identity.ClusterID()}
+	all := api.Backups{Backups: []api.Backup{}, Writers: []api.BackupWriter{}, Owner: k.ownerID(), ClusterID: k.Cluster.Identity.ClusterID()}
 	answers := map[string]*api.BackupWriter{}
 	var mu sync.Mutex
 	add := func(node string, of api.Backups, err error) {
@@ -267,7 +266,7 @@ func (k *Keeper) list(ctx context.Context) (api.Backups, error) {
 			all.Writers = append(all.Writers, w)
 		}
 	}
-	add(k.node, k.own(), nil)
+	add(k.node, k.ownBackups(), nil)
 	k.Cluster.ForEachLivePeer(func(node string) {
 		var of api.Backups
 		if k.Cluster.Port.Guest(node) {

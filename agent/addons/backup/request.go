@@ -15,13 +15,13 @@ import (
 // Orders lists the requests about backups.
 func (k *Keeper) Orders() []api.Action {
 	return []api.Action{
-		{Verb: api.VerbBackup, On: api.OnThisHost, Do: k.order},
-		{Verb: api.VerbBackupForget, On: api.OnThisHost, Do: k.forget},
+		{Verb: api.VerbBackup, On: api.OnThisHost, Do: k.orderBackup},
+		{Verb: api.VerbBackupForget, On: api.OnThisHost, Do: k.forgetMissingWriter},
 	}
 }
 
-// order has a board with a directory begin a backup.
-func (k *Keeper) order(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
+// orderBackup has a board with a directory begin a backup.
+func (k *Keeper) orderBackup(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {
 	all, err := k.list(ctx)
 	if err != nil {
 		return d, err
@@ -36,14 +36,14 @@ func (k *Keeper) order(ctx context.Context, o api.Order, d api.Done) (api.Done, 
 	return d, errors.New("no such host with a folder for backups answers: type `sudo relevo backup /media/usb` on the one with the disk")
 }
 
-func (k *Keeper) beginFor(_ context.Context, from string, o api.Order) (api.Done, error) {
-	d, err := k.begin(o.Applications)
+func (k *Keeper) handleBackupRequest(_ context.Context, from string, o api.Order) (api.Done, error) {
+	d, err := k.acceptRequest(o.Applications)
 	k.Audit.RecordForwarded(from, sanitize.Line(o.By, 128), string(api.VerbBackup), k.node, sanitize.Line(o.Why, 400), err)
 	return d, err
 }
 
-// begin accepts a request, which the next run of the job answers.
-func (k *Keeper) begin(applications bool) (api.Done, error) {
+// acceptRequest accepts a request, which the next run of the job answers.
+func (k *Keeper) acceptRequest(applications bool) (api.Done, error) {
 	folder := k.Cluster.Live.Load().Backup.Folder
 	if folder == "" {
 		return api.Done{}, errNoFolder
@@ -57,15 +57,15 @@ func (k *Keeper) begin(applications bool) (api.Done, error) {
 	request := api.BackupRequest{ID: rand.Text(), Node: k.node, Applications: applications, Outcome: api.BackupRunning}
 	l.running = true
 	l.request = request
-	wait.Wake(k.asked)
+	wait.Wake(k.backupRequested)
 	return api.Done{Backup: &request, Text: fmt.Sprintf("%s begins a backup into %s; `relevo backup list` shows it when it is written", k.node, folder)}, nil
 }
 
 var errNoFolder = errors.New("it has no backup.folder in its configuration")
 
-// concluded returns a request with the result of its job. wantsData means that the backup is meant to have the data of
+// withResult returns a request with the result of its job. wantsData means that the backup is meant to have the data of
 // applications. jobErr is the job's own error, which an exit code for a failed test or for missing data causes too.
-func concluded(r api.BackupRequest, result api.BackupNote, wantsData bool, jobErr error) api.BackupRequest {
+func withResult(r api.BackupRequest, result api.BackupNote, wantsData bool, jobErr error) api.BackupRequest {
 	b := result.Written
 	r.Backup = b
 	switch {

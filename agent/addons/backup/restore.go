@@ -22,8 +22,7 @@ import (
 // the lease fences it, the revisions jump, and the standbys find that their copies are of another history. If the
 // promotion fails, a standby takes over with all that there was before.
 
-// restorer returns the host that has the backup.
-func restorer(_ context.Context, q url.Values) ([]string, error) {
+func restoringHost(_ context.Context, q url.Values) ([]string, error) {
 	if err := peer.ValidNode(q.Get(api.ParamNode)); err != nil {
 		return nil, err
 	}
@@ -52,14 +51,14 @@ func (k *Keeper) restore(ctx context.Context, q url.Values, _ io.Reader) (func(i
 			return nil
 		}
 		out := json.NewEncoder(w)
-		return k.serve(ctx, on, q.Get(api.ParamBy), func(p api.Progress) { _ = out.Encode(p) }) // it goes on without the person
+		return k.promoteOnBackup(ctx, on, q.Get(api.ParamBy), func(p api.Progress) { _ = out.Encode(p) }) // it goes on without the person
 	}, nil
 }
 
-// serve has this host promoted on a backup, and waits for the outcome.
-func (k *Keeper) serve(ctx context.Context, on *host.Stage, by string, tell func(api.Progress)) error {
+// promoteOnBackup has this host promoted on a backup, and waits for the outcome.
+func (k *Keeper) promoteOnBackup(ctx context.Context, on *host.Stage, by string, tell func(api.Progress)) error {
 	state, master := k.Cluster.Quorum.State(), k.holdsTerm()
-	floor, err := k.floor(ctx, state, master)
+	floor, err := k.highestSeenRevision(ctx, state, master)
 	if err == nil {
 		err = on.MarkAsReplica(ctx, k.Cluster.Identity.ClusterID(), max(state.Served, k.Journal.LoadOwnTerm()), floor)
 	}
@@ -93,8 +92,8 @@ func (k *Keeper) holdsTerm() bool {
 	return phase == lease.Master || phase == lease.Promoting
 }
 
-// floor returns the highest revision that a client may have seen, or why this host cannot restore now.
-func (k *Keeper) floor(ctx context.Context, s quorum.State, master bool) (int64, error) {
+// highestSeenRevision returns the highest revision that a client may have seen, or why this host cannot restore now.
+func (k *Keeper) highestSeenRevision(ctx context.Context, s quorum.State, master bool) (int64, error) {
 	m := k.stage.manifest
 	switch {
 	case k.Cluster.Quorum.Leader() == "":

@@ -16,9 +16,9 @@ import (
 // minInterval separates two attempts. It is below an hour, so that hourly backups keep their time.
 const minInterval = 59 * time.Minute
 
-// keepSchedule runs the job when a backup is due or asked for, until ctx ends.
-func (k *Keeper) keepSchedule(ctx context.Context) {
-	schedule.Loop{Config: &k.Cluster.Live, Now: k.Cluster.Now, Started: k.Cluster.Started, Trigger: k.asked,
+// runSchedule runs the job when a backup is due or asked for, until ctx ends.
+func (k *Keeper) runSchedule(ctx context.Context) {
+	schedule.Loop{Config: &k.Cluster.Live, Now: k.Cluster.Now, Started: k.Cluster.Started, Trigger: k.backupRequested,
 		Next: func(c *config.Config, now time.Time) time.Time {
 			if c.Backup.Folder == "" || c.Backup.Every <= 0 {
 				return time.Time{}
@@ -44,7 +44,7 @@ func (k *Keeper) runJob(ctx context.Context, conf config.Backup) {
 	request := l.request
 	requested := request.Outcome == api.BackupRunning
 	select {
-	case <-k.asked: // a backup that was due at the same moment answers the request
+	case <-k.backupRequested: // a backup that was due at the same moment answers the request
 	default:
 	}
 	l.mu.Unlock()
@@ -66,7 +66,7 @@ func (k *Keeper) runJob(ctx context.Context, conf config.Backup) {
 	if result == nil {
 		result = &api.BackupNote{Folder: conf.Folder, Failure: jobFailure(cmp.Or(err, errors.New("it reported no result")))}
 		if err != nil {
-			if err := k.keep(api.Who{Name: Scheduler}, *result); err != nil {
+			if err := k.recordNote(api.Who{Name: Scheduler}, *result); err != nil {
 				k.Cluster.Log.Warn("the failure of a backup is not kept over a restart", "err", err)
 			}
 		}
@@ -75,7 +75,7 @@ func (k *Keeper) runJob(ctx context.Context, conf config.Backup) {
 	defer l.mu.Unlock()
 	l.running = false
 	if requested {
-		l.request = concluded(request, *result, conf.Applications || addData, err)
+		l.request = withResult(request, *result, conf.Applications || addData, err)
 	}
 }
 

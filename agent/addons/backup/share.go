@@ -24,24 +24,23 @@ import (
 // Every member but a guest stores the expectation, gossips its version, and fetches a newer one. It does not go through
 // raft, since a voter of the previous release halts at a command that it does not know.
 
-// shared holds this host's memory of the expectation.
-type shared struct {
+type expectationStore struct {
 	mu     sync.Mutex
-	memory memory
+	memory storedExpectation
 
 	saving sync.Mutex // apart from mu, so that a disk that hangs does not hold up the status
-	saved  memory
+	saved  storedExpectation
 
 	changed chan struct{} // wakes shareExpectation
 }
 
-func (k *Keeper) memoryPath() string {
+func (k *Keeper) expectationPath() string {
 	return filepath.Join(k.Cluster.Config.DataDir, filepath.Base(archive.ExpectationFile))
 }
 
-func (k *Keeper) readMemory() {
-	var m memory
-	text, err := durable.ReadBounded(k.memoryPath(), maxLedger)
+func (k *Keeper) loadExpectation() {
+	var m storedExpectation
+	text, err := durable.ReadBounded(k.expectationPath(), maxLedger)
 	if err == nil {
 		err = json.Unmarshal(text, &m)
 	}
@@ -49,44 +48,44 @@ func (k *Keeper) readMemory() {
 		k.Cluster.Log.Warn("cannot read which backups are expected; the other members will tell", "err", err)
 	}
 	if id := k.Cluster.Identity.ClusterID(); err != nil || m.Cluster != id || k.Cluster.Identity.Guest() {
-		m = memory{Cluster: id}
+		m = storedExpectation{Cluster: id}
 	}
-	k.shared.memory = m
-	k.shared.saved = m
+	k.expectations.memory = m
+	k.expectations.saved = m
 }
 
-func (k *Keeper) recall() memory {
-	k.shared.mu.Lock()
-	defer k.shared.mu.Unlock()
-	return k.shared.memory
+func (k *Keeper) currentExpectation() storedExpectation {
+	k.expectations.mu.Lock()
+	defer k.expectations.mu.Unlock()
+	return k.expectations.memory
 }
 
-// remember changes the memory, and gossips its version.
-func (k *Keeper) remember(change func(*memory)) {
-	k.shared.mu.Lock()
-	defer k.shared.mu.Unlock()
-	change(&k.shared.memory)
-	if version := k.shared.memory.Expected.Version; version > 0 {
+// updateExpectation changes the memory, and gossips its version.
+func (k *Keeper) updateExpectation(change func(*storedExpectation)) {
+	k.expectations.mu.Lock()
+	defer k.expectations.mu.Unlock()
+	change(&k.expectations.memory)
+	if version := k.expectations.memory.Expected.Version; version > 0 {
 		k.Cluster.SetTag(cluster.TagBackups, strconv.FormatUint(version, 10))
 	}
 }
 
-// saveMemory writes the memory if it has changed.
-func (k *Keeper) saveMemory() error {
-	k.shared.saving.Lock()
-	defer k.shared.saving.Unlock()
-	m := k.recall()
-	if m == k.shared.saved {
+// saveExpectation writes the memory if it has changed.
+func (k *Keeper) saveExpectation() error {
+	k.expectations.saving.Lock()
+	defer k.expectations.saving.Unlock()
+	m := k.currentExpectation()
+	if m == k.expectations.saved {
 		return nil
 	}
 	text, err := json.Marshal(m)
 	if err == nil {
-		err = durable.Replace(k.memoryPath(), text, 0o600)
+		err = durable.Replace(k.expectationPath(), text, 0o600)
 	}
 	if err != nil {
-		return fmt.Errorf("write %s: %w", k.memoryPath(), err)
+		return fmt.Errorf("write %s: %w", k.expectationPath(), err)
 	}
-	k.shared.saved = m
+	k.expectations.saved = m
 	return nil
 }
 
@@ -104,8 +103,8 @@ func (k *Keeper) shareExpectation(ctx context.Context) {
 		replaced := k.Cluster.Live.Replaced() // before Writer, so that no reload is missed
 		current := k.fetchExpectation(ctx)
 		own := k.Writer()
-		k.remember(func(m *memory) { *m = m.reconciled(k.node, own, k.Cluster.Now(), tieBreaker()) })
-		err := k.saveMemory()
+		k.updateExpectation(func(m *storedExpectation) { *m = m.reconciled(k.node, own, k.Cluster.Now(), tieBreaker()) })
+		err := k.saveExpectation()
 		if err != nil {
 			k.Cluster.WarnOnce("cannot store which backups are expected", err)
 		}
@@ -120,7 +119,7 @@ func (k *Keeper) shareExpectation(ctx context.Context) {
 		case <-retry:
 		case <-replaced:
 		case <-gossiped:
-		case <-k.shared.changed:
+		case <-k.expectations.changed:
 		}
 	}
 }
@@ -130,7 +129,7 @@ func (k *Keeper) fetchExpectation(ctx context.Context) (current bool) {
 	var newest uint64
 	for _, member := range k.Cluster.KnownMembers() {
 		version := cluster.TagNumber(member.Tags[cluster.TagBackups])
-		if member.Status != gossip.Alive || member.Node == k.node || !k.Cluster.IsServer(member.Node) || version <= k.recall().Expected.Version {
+		if member.Status != gossip.Alive || member.Node == k.node || !k.Cluster.IsServer(member.Node) || version <= k.currentExpectation().Expected.Version {
 			continue
 		}
 		newest = max(newest, version)
@@ -140,28 +139,27 @@ func (k *Keeper) fetchExpectation(ctx context.Context) (current bool) {
 			continue
 		}
 		sanitize.All(&theirs, sanitize.MaxItems)
-		k.remember(func(m *memory) {
+		k.updateExpectation(func(m *storedExpectation) {
 			if theirs.Version > m.Expected.Version {
 				m.Expected = theirs
 			}
 		})
 	}
-	return k.recall().Expected.Version >= newest
+	return k.currentExpectation().Expected.Version >= newest
 }
 
-func (k *Keeper) giveExpectation(context.Context, string, cluster.Empty) (expectation, error) {
-	return k.recall().Expected, nil
+func (k *Keeper) handleExpectation(context.Context, string, cluster.Empty) (expectation, error) {
+	return k.currentExpectation().Expected, nil
 }
 
 // MissingWriter describes the host that is expected to write backups, while no member reports a schedule; otherwise it
 // returns nil. answers has an entry for each member that can tell of its backups, which is nil if it has none.
 func (k *Keeper) MissingWriter(answers map[string]*api.BackupWriter) *api.BackupWriter {
-	e := k.recall().Expected
-	return e.missing(answers, k.Cluster.Roster().WasRemoved(e.Routine.Node), k.Cluster.Now())
+	e := k.currentExpectation().Expected
+	return e.missingWriter(answers, k.Cluster.Roster().WasRemoved(e.Routine.Node), k.Cluster.Now())
 }
 
-// forget ends the expectation of a writer that is missing.
-func (k *Keeper) forget(ctx context.Context, _ api.Order, d api.Done) (api.Done, error) {
+func (k *Keeper) forgetMissingWriter(ctx context.Context, _ api.Order, d api.Done) (api.Done, error) {
 	k.fetchExpectation(ctx)
 	all, err := k.list(ctx)
 	if err != nil {
@@ -178,8 +176,10 @@ func (k *Keeper) forget(ctx context.Context, _ api.Order, d api.Done) (api.Done,
 		d.Unchanged = true
 		return d, nil
 	}
-	k.remember(func(m *memory) { m.Expected = m.Expected.followedBy(routine{}, k.Cluster.Now(), tieBreaker()) })
-	wait.Wake(k.shared.changed) // which stores it
+	k.updateExpectation(func(m *storedExpectation) {
+		m.Expected = m.Expected.followedBy(hostSchedule{}, k.Cluster.Now(), tieBreaker())
+	})
+	wait.Wake(k.expectations.changed) // which stores it
 	d.Text = "The cluster no longer expects backups from " + w.Node + ", unless that host returns with its schedule."
 	if w.Newest != nil {
 		d.Text += " Its last known good one is " + w.Newest.File + "."

@@ -133,7 +133,7 @@ func Write(w io.Writer, c Contents, database io.Reader) error {
 	for _, data := range c.Files {
 		c.OtherBytes += int64(len(data))
 	}
-	if err := c.check(); err != nil { // nobody could read it
+	if err := c.validate(); err != nil { // nobody could read it
 		return fmt.Errorf("write a backup: %w", err)
 	}
 	manifest, err := json.MarshalIndent(c.Manifest, "", "  ")

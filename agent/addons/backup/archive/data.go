@@ -74,7 +74,7 @@ func ReadData(r io.Reader, name string, each func(*tar.Header, io.Reader) error)
 	entry, err := tr.Next()
 	switch {
 	case err != nil:
-		return m, explain(err)
+		return m, rewordError(err)
 	case entry.Name != dataManifestFile && isRepacked(tr, entry.Name, dataManifestFile, dataSumFile):
 		return m, repackedError{useOriginal}
 	case entry.Name != dataManifestFile || json.NewDecoder(io.LimitReader(tr, maxManifest)).Decode(&m) != nil && m.Format <= Format:
@@ -87,20 +87,20 @@ func ReadData(r io.Reader, name string, each func(*tar.Header, io.Reader) error)
 	sanitize.All(&m, sanitize.MaxItems)
 	for {
 		if entry, err = tr.Next(); err != nil && !errors.Is(err, tar.ErrInsecurePath) {
-			return m, explain(err)
+			return m, rewordError(err)
 		}
 		if entry.Name == dataSumFile {
 			break
 		}
 		if each != nil {
 			if err := each(entry, tr); err != nil {
-				return m, explain(err)
+				return m, rewordError(err)
 			}
 		}
 	}
 	want, got := hexSum(h), make([]byte, sumBytes)
 	if _, err := io.ReadFull(tr, got); err != nil {
-		return m, explain(err)
+		return m, rewordError(err)
 	}
 	if string(got) != string(want) {
 		return m, fmt.Errorf("%w: its checksum is wrong; if it was unpacked and packed again, %s", ErrDamaged, useOriginal)

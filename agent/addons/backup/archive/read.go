@@ -35,8 +35,7 @@ const (
 	maxPadding = 1 << 20
 )
 
-// check checks a manifest that is about to be written, or that was read.
-func (m *Manifest) check() error {
+func (m *Manifest) validate() error {
 	switch {
 	case m.Format > Format:
 		return fmt.Errorf("%w: it has format %d, from relevo %.40q, and this release reads up to format %d; upgrade relevo on this host", ErrNewer, m.Format, m.Relevo, Format)
@@ -62,7 +61,7 @@ func Read(r io.Reader, database func(Manifest) (io.Writer, error)) (*Contents, e
 		return nil, err
 	}
 	if err := in.readFiles(to); err != nil {
-		return nil, explain(err)
+		return nil, rewordError(err)
 	}
 	if err := readEnd(r); err != nil {
 		return nil, err
@@ -76,14 +75,14 @@ func readEnd(r io.Reader) error {
 	if n == maxPadding {
 		return fmt.Errorf("%w: it goes on after its end", ErrDamaged)
 	}
-	return explain(err)
+	return rewordError(err)
 }
 
 // Discard is the argument of [Read] that keeps no database.
 func Discard(Manifest) (io.Writer, error) { return io.Discard, nil }
 
-// explain puts the errors of tar and gzip into words for people.
-func explain(err error) error {
+// rewordError puts the errors of tar and gzip into words for people.
+func rewordError(err error) error {
 	var corrupt flate.CorruptInputError
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF):
@@ -172,18 +171,18 @@ func (in *reader) readManifest() error {
 	case errors.Is(err, tar.ErrHeader), errors.Is(err, io.EOF), errors.Is(err, ErrDamaged), err == nil && (name != manifestFile || size > maxManifest):
 		return fmt.Errorf("%w: it does not begin with %s", ErrForeign, manifestFile)
 	case err != nil:
-		return explain(err)
+		return rewordError(err)
 	}
 	var text bytes.Buffer
 	if err := in.copyTo(&text, name); err != nil {
-		return explain(err)
+		return rewordError(err)
 	}
 	// A newer format may have other types, and has to be named all the same.
 	if err := json.Unmarshal(text.Bytes(), &in.Manifest); err != nil && in.Format <= Format {
 		return fmt.Errorf("%w: its %s cannot be read", ErrForeign, manifestFile)
 	}
 	sanitize.All(&in.Manifest, sanitize.MaxItems)
-	return in.check()
+	return in.validate()
 }
 
 func (in *reader) readFiles(database io.Writer) error {
@@ -192,7 +191,7 @@ func (in *reader) readFiles(database io.Writer) error {
 		name, size, err := in.next()
 		switch {
 		case errors.Is(err, io.EOF):
-			return in.compare(listed.String())
+			return in.verifySums(listed.String())
 		case err != nil:
 		case name == in.databaseName() && size == in.DatastoreBytes:
 			err = in.copyTo(database, name)
@@ -211,8 +210,7 @@ func (in *reader) readFiles(database io.Writer) error {
 	}
 }
 
-// compare compares what was read with the sums in the archive.
-func (in *reader) compare(listed string) error {
+func (in *reader) verifySums(listed string) error {
 	if in.sums[sumsFile] == "" || in.sums[in.databaseName()] == "" {
 		return io.ErrUnexpectedEOF
 	}

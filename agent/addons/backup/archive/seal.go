@@ -94,9 +94,9 @@ func Unseal(file io.Reader, keys []Key) (bare io.Reader, encrypted bool, err err
 			return nil, true, ErrWrongKey
 		}
 		if err != nil {
-			return nil, true, damaged(err)
+			return nil, true, markDamaged(err)
 		}
-		r = bufio.NewReader(decrypted{plain})
+		r = bufio.NewReader(decryptingReader{plain})
 	}
 	if !begins("\x1f\x8b") {
 		if _, err := r.Peek(tarHeader); err == io.EOF {
@@ -106,24 +106,24 @@ func Unseal(file io.Reader, keys []Key) (bare io.Reader, encrypted bool, err err
 	}
 	unpacked, err := gzip.NewReader(r)
 	if err != nil {
-		return nil, encrypted, explain(err)
+		return nil, encrypted, rewordError(err)
 	}
 	return unpacked, encrypted, nil
 }
 
-// decrypted tells what an error of age means.
-type decrypted struct{ io.Reader }
+// decryptingReader tells what an error of age means.
+type decryptingReader struct{ io.Reader }
 
-func (d decrypted) Read(p []byte) (int, error) {
+func (d decryptingReader) Read(p []byte) (int, error) {
 	n, err := d.Reader.Read(p)
 	if err != nil && err != io.EOF {
-		err = damaged(err)
+		err = markDamaged(err)
 	}
 	return n, err
 }
 
-// damaged marks an error of age, unless the disk has caused it.
-func damaged(err error) error {
+// markDamaged marks an error of age, unless the disk has caused it.
+func markDamaged(err error) error {
 	if disk := new(fs.PathError); errors.As(err, &disk) {
 		return err
 	}

@@ -150,7 +150,7 @@ func (r *restoration) prepare(ctx context.Context, file *job.File) (err error) {
 	if err := r.checkHost(ctx); err != nil {
 		return err
 	}
-	r.describe(r.announcedMembers(ctx))
+	r.printPlan(r.announcedMembers(ctx))
 	agreed, err := setup.Dialogue{In: r.In, Yes: r.Yes, Out: r.Out}.Insisted("Restore it on this host")
 	if err != nil {
 		return err
@@ -208,7 +208,7 @@ func (r *restoration) configure() (err error) {
 	if err := peer.ValidNode(r.node); err != nil {
 		return err
 	}
-	if r.isTaken(r.node) {
+	if r.isNameTaken(r.node) {
 		return fmt.Errorf("%s is the name of a host in the backup, and members that still live would refuse another host under it: choose a new one, with --node and in %s if that exists", r.node, r.target.Config)
 	}
 	if r.cfg == nil {
@@ -232,8 +232,8 @@ func (r *restoration) configure() (err error) {
 	return nil
 }
 
-// isTaken reports whether surviving members know a name with another key, and so would refuse this host.
-func (r *restoration) isTaken(name string) bool {
+// isNameTaken reports whether surviving members know a name with another key, and so would refuse this host.
+func (r *restoration) isNameTaken(name string) bool {
 	trust := r.state.State.Trust
 	_, member := trust.Member(name)
 	return member || slices.ContainsFunc(trust.Removed, func(x quorum.Removed) bool { return x.Node == name })
@@ -241,7 +241,7 @@ func (r *restoration) isTaken(name string) bool {
 
 func (r *restoration) freeName(hostname string) string {
 	name := hostname
-	for n := 2; r.isTaken(name); n++ {
+	for n := 2; r.isNameTaken(name); n++ {
 		name = fmt.Sprintf("%.59s-%d", hostname, n)
 	}
 	return name
@@ -331,8 +331,8 @@ func (r *restoration) hostProblems() (problems []error) {
 	return problems
 }
 
-// describe tells what is about to happen. alive lists the members that announce themselves.
-func (r *restoration) describe(alive []string) {
+// printPlan tells what is about to happen. alive lists the members that announce themselves.
+func (r *restoration) printPlan(alive []string) {
 	say := func(format string, args ...any) { r.Say("%s", sanitize.Printable(fmt.Sprintf(format, args...))) }
 	b := r.backup
 	say("The backup is of the cluster %s (%s), from %s, at revision %d.", b.Cluster, staging.Versions(b.Manifest), b.At.Local().Format(time.DateTime), b.Revision)
@@ -408,15 +408,15 @@ func (r *restoration) apply(ctx context.Context, stage *host.Stage) error {
 			return err
 		}
 	}
-	if err := r.markMove(); err != nil {
+	if err := r.recordVIPMove(); err != nil {
 		return err
 	}
 	keys := peer.Keys{CACert: r.backup.Files[archive.CACertFile], CAKey: r.backup.Files[archive.CAKeyFile], Gossip: r.backup.Files[archive.GossipFile]}
-	return peer.Restore(cfg.Peer.PKIDir, cfg.Gossip.KeyFile, r.node, keys, func(key []byte) error { return r.enrol(key, stage.About) })
+	return peer.Restore(cfg.Peer.PKIDir, cfg.Gossip.KeyFile, r.node, keys, func(key []byte) error { return r.writeFoundingState(key, stage.About) })
 }
 
-// enrol writes the agreement by which this host is the only voter, and holds the term.
-func (r *restoration) enrol(key []byte, about string) error {
+// writeFoundingState writes the agreement by which this host is the only voter, and holds the term.
+func (r *restoration) writeFoundingState(key []byte, about string) error {
 	n := r.network()
 	machine, err := host.MachineID("/", host.MAC(n.Interface, n.Own.Addr()))
 	if err != nil {

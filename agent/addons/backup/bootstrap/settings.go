@@ -57,7 +57,7 @@ func planSettings(root string, b *archive.Contents, cfg *config.Config, own neti
 	p := settingsPlan{root: root, backup: b.Manifest, cp: cfg.Candidate.ControlPlane, node: cmp.Or(cfg.Kubernetes.Node, cfg.Node), files: map[string][]byte{}, links: map[string]string{}}
 	all := b.Below(archive.SettingsDir)
 	for _, path := range slices.Sorted(maps.Keys(all)) {
-		text := p.localize(all[path], own, move)
+		text := p.rewriteForHost(all[path], own, move)
 		there, err := os.ReadFile(filepath.Join(root, path))
 		switch missing := errors.Is(err, fs.ErrNotExist); {
 		case !isSetting(path, &p.cp):
@@ -81,8 +81,8 @@ func planSettings(root string, b *archive.Contents, cfg *config.Config, own neti
 	return p, nil
 }
 
-// localize replaces the virtual IP, the old host's address, and its name where a setting gives that to the Node.
-func (p *settingsPlan) localize(text []byte, own netip.Addr, move staging.Move) []byte {
+// rewriteForHost replaces the virtual IP, the old host's address, and its name where a setting gives that to the Node.
+func (p *settingsPlan) rewriteForHost(text []byte, own netip.Addr, move staging.Move) []byte {
 	was, _ := netip.ParseAddr(p.backup.Address) // an invalid address replaces nothing
 	text = vipplan.Replacements{was: own, move.From: move.To}.Apply(text)
 	if p.backup.KubernetesNode == "" {

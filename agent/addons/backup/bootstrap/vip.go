@@ -81,8 +81,8 @@ func (r *restoration) checkFormerVIP(ctx context.Context) error {
 	return err
 }
 
-// markMove lets `relevo vip set` find the old address on the members that have survived, or that join again.
-func (r *restoration) markMove() error {
+// recordVIPMove lets `relevo vip set` find the old address on the members that have survived, or that join again.
+func (r *restoration) recordVIPMove() error {
 	m := plan.Marker{Address: r.move.To, Former: []netip.Prefix{r.formerVIP}}
 	for _, member := range r.state.State.Trust.Members {
 		if !member.Guest {

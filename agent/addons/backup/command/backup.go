@@ -172,9 +172,9 @@ func showWritten(p *cli.Printer, w job.Written) {
 	}
 	p.Text("Wrote %s: %s, %s, revision %d. Every sum was read back.", w.File, size, how, w.Revision)
 	if w.Checked != nil {
-		showStart(p, *w.Checked)
+		showRehearsal(p, *w.Checked)
 	}
-	showData(p, w.Backup)
+	showAppData(p, w.Backup)
 	showPruned(p, w.Pruned)
 	showWarnings(p, w.Warnings)
 }
@@ -185,8 +185,7 @@ func showWarnings(p *cli.Printer, warnings []string) {
 	}
 }
 
-// showStart tells what became of the start of a control plane on a backup.
-func showStart(p *cli.Printer, r api.Rehearsal) {
+func showRehearsal(p *cli.Printer, r api.Rehearsal) {
 	switch {
 	case r.Failed():
 		p.Line(cli.Span{Colour: cli.Red, Text: "The control plane does not start on it"}, cli.Span{Text: ", on " + r.Node + ": " + r.Error})
@@ -284,8 +283,7 @@ func showBackups(p *cli.Printer, all api.Backups, args []string) {
 	}
 }
 
-// showData tells of which applications a backup has the data.
-func showData(p *cli.Printer, b api.Backup) {
+func showAppData(p *cli.Printer, b api.Backup) {
 	if len(b.WithData) > 0 {
 		p.Text("The data of %s lies beside it, in a file for each service (%s).", api.AppPaths(b.WithData), cli.Size(float64(b.DataBytes)))
 	}

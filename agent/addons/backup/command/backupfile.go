@@ -140,11 +140,11 @@ func newBackupCheckCommand(a *cli.App) *cobra.Command {
 			describeBackup(p, result.Manifest)
 			p.Text("Every sum is right.")
 			if result.Checked != nil {
-				showStart(p, *result.Checked)
+				showRehearsal(p, *result.Checked)
 			} else {
 				p.Line(cli.Span{Colour: cli.Yellow, Text: "The control plane was not started on it"}, cli.Span{Text: ": " + result.Why})
 			}
-			showData(p, told)
+			showAppData(p, told)
 		})
 	}
 	return cmd

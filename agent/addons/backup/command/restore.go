@@ -171,7 +171,7 @@ func restore(ctx context.Context, a *cli.App, agent *api.Client, q url.Values, p
 
 func showRestore(p *cli.Printer, plan restorePlan) {
 	describeBackup(p, plan.Manifest)
-	showStart(p, plan.Rehearsal)
+	showRehearsal(p, plan.Rehearsal)
 	if !plan.Rehearsal.OK && len(plan.Changes) == 0 { // only --force compares such a backup
 		showWarnings(p, plan.Warnings)
 		return

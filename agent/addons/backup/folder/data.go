@@ -9,23 +9,22 @@ import (
 // dataMark keeps a backup that a person has renamed from being taken for data, and pruned.
 const dataMark = ".app-"
 
-// stem returns the path of a backup without its ending.
-func stem(backup string) string {
+func trimExtension(backup string) string {
 	return strings.TrimSuffix(strings.TrimSuffix(backup, sealed), plain)
 }
 
 // DataFile returns the path of the file with an application's data that belongs to a backup.
 func DataFile(backup, application string) string {
 	if strings.HasSuffix(backup, sealed) {
-		return stem(backup) + dataMark + application + sealed
+		return trimExtension(backup) + dataMark + application + sealed
 	}
-	return stem(backup) + dataMark + application + plain
+	return trimExtension(backup) + dataMark + application + plain
 }
 
 // DataBeside returns the applications whose data lies beside a backup.
 func DataBeside(backup string) []string {
 	entries, _ := os.ReadDir(filepath.Dir(backup)) // then none is known
-	return dataAmong(entries, backup)
+	return applicationsWithData(entries, backup)
 }
 
 // DataBytes returns the size of the files with the data of these applications, beside a backup.
@@ -38,10 +37,10 @@ func DataBytes(backup string, applications []string) (bytes int64) {
 	return bytes
 }
 
-func dataAmong(entries []os.DirEntry, backup string) (applications []string) {
+func applicationsWithData(entries []os.DirEntry, backup string) (applications []string) {
 	backup = filepath.Base(backup)
 	for _, e := range entries {
-		name := strings.TrimPrefix(stem(e.Name()), stem(backup)+dataMark)
+		name := strings.TrimPrefix(trimExtension(e.Name()), trimExtension(backup)+dataMark)
 		if e.Name() == DataFile(backup, name) {
 			applications = append(applications, name)
 		}

@@ -38,7 +38,7 @@ type Place struct {
 // forDisks lists the directories below which disks are mounted.
 var forDisks = []string{"/media", "/mnt", "/run/media"}
 
-func below(path, dir string) bool {
+func isBelow(path, dir string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }
 
@@ -49,22 +49,22 @@ func placeOf(path string) Place {
 }
 
 // Unmounted returns the mount point of a path whose disk is missing; "" = none is.
-func Unmounted(path string) string { return placeOf(path).unmounted() }
+func Unmounted(path string) string { return placeOf(path).missingMountPoint() }
 
-// unmounted returns the directory at which a disk is missing; "" = none is.
-func (p Place) unmounted() string {
+// missingMountPoint returns the directory at which a disk is missing; "" = none is.
+func (p Place) missingMountPoint() string {
 	for line := range strings.Lines(string(plaintext.Decode([]byte(p.Fstab)))) {
 		f := strings.Fields(line)
 		if len(f) < 2 || f[0][0] == '#' || !filepath.IsAbs(f[1]) {
 			continue
 		}
-		if point := filepath.Clean(strings.ReplaceAll(f[1], `\040`, " ")); below(p.Path, point) && !below(p.Mount.Point, point) {
+		if point := filepath.Clean(strings.ReplaceAll(f[1], `\040`, " ")); isBelow(p.Path, point) && !isBelow(p.Mount.Point, point) {
 			return point
 		}
 	}
 	// A desktop mounts a tmpfs at /media or /run, and the disks below it.
 	meant := slices.ContainsFunc(forDisks, func(dir string) bool {
-		return below(p.Path, dir) && (!below(p.Mount.Point, dir) || p.Mount.Point == dir && p.Mount.Kind == "tmpfs")
+		return isBelow(p.Path, dir) && (!isBelow(p.Mount.Point, dir) || p.Mount.Point == dir && p.Mount.Kind == "tmpfs")
 	})
 	if meant || p.WasApart && p.Shared || p.Mount.Kind == "autofs" {
 		return p.Path
@@ -84,7 +84,7 @@ func (p Place) Warnings() (out []string) {
 }
 
 // OnSameDisk reports whether a path lies below the same mount point.
-func (p Place) OnSameDisk(path string) bool { return below(path, p.Mount.Point) }
+func (p Place) OnSameDisk(path string) bool { return isBelow(path, p.Mount.Point) }
 
 // Folder is one that this process alone writes to.
 type Folder struct {
@@ -102,14 +102,14 @@ func Open(path, dataDir, owner string, wasApart bool) (*Folder, error) {
 	p := placeOf(path)
 	p.WasApart = wasApart
 	p.Shared = p.Mount.Where == storage.Under("/").Where || p.Mount.Where == storage.Under(dataDir).Where
-	if point := p.unmounted(); point != "" {
+	if point := p.missingMountPoint(); point != "" {
 		return nil, fmt.Errorf("no disk is mounted at %s, so a backup would fill this host's own: plug it in and mount it; `lsblk -f` shows the disks", point)
 	}
 	if err = os.Mkdir(p.Path, 0o700); err == nil {
 		err = durable.SyncDir(filepath.Dir(p.Path))
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return nil, explain(fmt.Errorf("make the folder for backups: %w", err))
+		return nil, withRemedy(fmt.Errorf("make the folder for backups: %w", err))
 	}
 	lock, err := os.OpenFile(p.Path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
 	if err != nil {
@@ -131,8 +131,7 @@ func (f *Folder) Close() error { return f.lock.Close() }
 
 const makeRoom = "make room there, or lower backup.keep " + api.InConfig + " and type `sudo relevo backup prune`; with --dry-run it shows why each backup is kept"
 
-// explain adds the remedy to an error of the disk.
-func explain(err error) error {
+func withRemedy(err error) error {
 	for code, advice := range map[syscall.Errno]string{
 		unix.ENOSPC: makeRoom,
 		unix.EDQUOT: makeRoom,
@@ -151,7 +150,7 @@ func explain(err error) error {
 func (f *Folder) checkMounted() error {
 	opened, err := f.lock.Stat()
 	if err != nil {
-		return explain(err)
+		return withRemedy(err)
 	}
 	if now, err := os.Stat(f.Path); err != nil || !os.SameFile(opened, now) {
 		return fmt.Errorf("%s was unmounted or replaced meanwhile: mount its disk, and run the command again", f.Path)
@@ -176,11 +175,11 @@ func (f *Folder) Create() (*Part, error) {
 	}
 	path := filepath.Join(f.Path, hiddenPrefix+f.owner+".part")
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, explain(err)
+		return nil, withRemedy(err)
 	}
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return nil, explain(err)
+		return nil, withRemedy(err)
 	}
 	return &Part{File: file, folder: f, hash: sha256.New()}, nil
 }
@@ -198,7 +197,7 @@ const (
 func (p *Part) Write(b []byte) (int, error) {
 	if p.unsynced == 0 || p.Spare > 0 {
 		if err := p.checkRoom(); err != nil {
-			return 0, explain(err)
+			return 0, withRemedy(err)
 		}
 	}
 	n, err := p.File.Write(b)
@@ -207,7 +206,7 @@ func (p *Part) Write(b []byte) (int, error) {
 	if p.unsynced += n; err == nil && p.unsynced >= flushEvery {
 		return n, p.Flush()
 	}
-	return n, explain(err)
+	return n, withRemedy(err)
 }
 
 func (p *Part) checkRoom() error {
@@ -238,7 +237,7 @@ func (p *Part) checkFree(free, total int64) error {
 func (p *Part) Flush() error {
 	p.unsynced = 0
 	if err := p.Sync(); err != nil {
-		return explain(err)
+		return withRemedy(err)
 	}
 	_ = unix.Fadvise(int(p.Fd()), 0, 0, unix.FADV_DONTNEED) // advice only
 	return nil
@@ -249,7 +248,7 @@ func (p *Part) Flush() error {
 func (p *Part) IsPrivate() (bool, error) {
 	info, err := p.Stat()
 	if err != nil {
-		return false, explain(err)
+		return false, withRemedy(err)
 	}
 	return info.Mode().Perm()&0o077 == 0 && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid(), nil
 }
@@ -263,13 +262,13 @@ func (p *Part) Discard() {
 // Publish gives the file its name, which must be free, and returns its record for the index.
 func (p *Part) Publish(name string) (retention.File, error) {
 	if err := p.Close(); err != nil && !errors.Is(err, os.ErrClosed) { // closed by a try with another name
-		return retention.File{}, explain(err)
+		return retention.File{}, withRemedy(err)
 	}
 	path := filepath.Join(p.folder.Path, name)
 	if err := renameNoReplace(p.Name(), path); err != nil {
-		return retention.File{}, explain(fmt.Errorf("create %s: %w", name, err))
+		return retention.File{}, withRemedy(fmt.Errorf("create %s: %w", name, err))
 	}
-	return retention.File{Name: name, Bytes: p.written, SHA256: hex.EncodeToString(p.hash.Sum(nil))}, explain(durable.SyncRenamed(path))
+	return retention.File{Name: name, Bytes: p.written, SHA256: hex.EncodeToString(p.hash.Sum(nil))}, withRemedy(durable.SyncRenamed(path))
 }
 
 // renameNoReplace fails if to exists. A lock does not keep other hosts out of a network share.

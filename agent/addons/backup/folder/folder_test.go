@@ -35,7 +35,7 @@ func TestUnmounted(t *testing.T) {
 		{"/mediathek", "/", "ext4", false, ""},
 	} {
 		p := Place{Path: tt.path, Mount: storage.Mount{Point: tt.point, Kind: tt.kind}, Fstab: fstab, Shared: tt.point == "/", WasApart: tt.wasApart}
-		if got := p.unmounted(); got != tt.want {
+		if got := p.missingMountPoint(); got != tt.want {
 			t.Errorf("%+v: got %q", tt, got)
 		}
 	}
@@ -63,7 +63,7 @@ func TestIsPrivate(t *testing.T) {
 }
 
 func TestExplain(t *testing.T) {
-	if err := explain(&os.PathError{Op: "write", Path: "x", Err: syscall.EFBIG}); !strings.Contains(err.Error(), "FAT ends at 4 GB") {
+	if err := withRemedy(&os.PathError{Op: "write", Path: "x", Err: syscall.EFBIG}); !strings.Contains(err.Error(), "FAT ends at 4 GB") {
 		t.Error(err)
 	}
 }

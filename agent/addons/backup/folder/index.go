@@ -31,7 +31,7 @@ func (f *Folder) indexName() string { return hiddenPrefix + f.owner + indexSuffi
 func (f *Folder) readIndex(name string) ([]retention.Backup, error) {
 	text, err := durable.ReadBounded(filepath.Join(f.Path, name), maxIndex)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, explain(err)
+		return nil, withRemedy(err)
 	}
 	var x index
 	if json.Unmarshal(text, &x) != nil {
@@ -48,7 +48,7 @@ func (f *Folder) Own() ([]retention.Backup, error) {
 	}
 	entries, err := os.ReadDir(f.Path)
 	if err != nil {
-		return nil, explain(err)
+		return nil, withRemedy(err)
 	}
 	// Only names from the directory itself become paths: whoever has the disk can edit the index.
 	sizes := map[string]int64{}
@@ -82,7 +82,7 @@ func (f *Folder) Own() ([]retention.Backup, error) {
 func (f *Folder) Claimed() (map[string]bool, error) {
 	entries, err := os.ReadDir(f.Path)
 	if err != nil {
-		return nil, explain(err)
+		return nil, withRemedy(err)
 	}
 	names := map[string]bool{}
 	for _, e := range entries {
@@ -108,15 +108,15 @@ func (f *Folder) Save(own []retention.Backup) error {
 	}
 	defer part.Discard()
 	if err := json.NewEncoder(part.File).Encode(index{own}); err != nil { // it may use the spare room
-		return explain(err)
+		return withRemedy(err)
 	}
 	if err := part.Flush(); err != nil {
 		return err
 	}
 	if err := part.Close(); err != nil {
-		return explain(err)
+		return withRemedy(err)
 	}
-	return explain(durable.Rename(part.Name(), filepath.Join(f.Path, f.indexName())))
+	return withRemedy(durable.Rename(part.Name(), filepath.Join(f.Path, f.indexName())))
 }
 
 // Remove deletes a backup. Its data goes first, or after a power cut nothing would lead to it.
@@ -126,7 +126,7 @@ func (f *Folder) Remove(b retention.Backup) error {
 	}
 	for _, file := range b.Files() {
 		if err := os.Remove(filepath.Join(f.Path, file.Name)); err != nil {
-			return explain(err)
+			return withRemedy(err)
 		}
 	}
 	return nil

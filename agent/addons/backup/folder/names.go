@@ -43,7 +43,7 @@ func List(dir string) (out []api.Backup, err error) {
 			continue
 		}
 		if fi, err := e.Info(); err == nil && fi.Mode().IsRegular() {
-			b := api.Backup{File: filepath.Join(dir, e.Name()), At: at, Bytes: fi.Size(), Encrypted: encrypted, WithData: dataAmong(entries, e.Name())}
+			b := api.Backup{File: filepath.Join(dir, e.Name()), At: at, Bytes: fi.Size(), Encrypted: encrypted, WithData: applicationsWithData(entries, e.Name())}
 			b.DataBytes = DataBytes(b.File, b.WithData)
 			out = append(out, b)
 		}
@@ -56,11 +56,11 @@ func List(dir string) (out []api.Backup, err error) {
 func (f *Folder) FreeName(cluster string, at time.Time, encrypted bool) (string, error) {
 	entries, err := os.ReadDir(f.Path)
 	if err != nil {
-		return "", explain(err)
+		return "", withRemedy(err)
 	}
 	for ; ; at = at.Add(time.Second) {
 		name := Name(cluster, at, encrypted)
-		if !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return strings.HasPrefix(e.Name(), stem(name)) }) {
+		if !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return strings.HasPrefix(e.Name(), trimExtension(name)) }) {
 			return name, nil
 		}
 	}

@@ -18,9 +18,9 @@ import (
 // spareBackups is for how many backups of the cluster the data of applications leaves room.
 const spareBackups = 8
 
-// installed returns the names of the applications and protected namespaces, and the other local claims. If the master
+// protectedNames returns the names of the applications and protected namespaces, and the other local claims. If the master
 // does not tell them, they are those of the last backup.
-func (w Write) installed(ctx context.Context, known []api.Backup) (names, unprotected []string, err error) {
+func (w Write) protectedNames(ctx context.Context, known []api.Backup) (names, unprotected []string, err error) {
 	all, err := w.Agent.Apps(ctx)
 	if err == nil && all.Unknown != "" {
 		err = errors.New(all.Unknown)
@@ -36,9 +36,9 @@ func (w Write) installed(ctx context.Context, known []api.Backup) (names, unprot
 	return names, all.Unprotected, err
 }
 
-// uncopied returns the services with data that no backup can have.
-func (w Write) uncopied(ctx context.Context) (titles []string) {
-	all, _ := w.Agent.Workloads(ctx) // [Write.installed] reports a master that does not answer.
+// unprotectedServices returns the services with data that no backup can have.
+func (w Write) unprotectedServices(ctx context.Context) (titles []string) {
+	all, _ := w.Agent.Workloads(ctx) // [Write.protectedNames] reports a master that does not answer.
 	for _, service := range all.Workloads {
 		if service.Uncopied {
 			titles = append(titles, service.Title)
@@ -60,7 +60,7 @@ func (w Write) wantsData(own api.BackupWriter) bool {
 // why there may be others.
 func (w Write) addData(ctx context.Context, dir *folder.Folder, b *Written, names []string, unknown error) {
 	asked := b.WantsData
-	sortData(&b.Backup, names, func(name string) (bool, error) {
+	classifyData(&b.Backup, names, func(name string) (bool, error) {
 		if !asked {
 			return false, nil
 		}
@@ -70,12 +70,11 @@ func (w Write) addData(ctx context.Context, dir *folder.Folder, b *Written, name
 		b.entry.Missing = b.WithoutData
 	}
 	if asked && unknown != nil && b.Lacks == "" {
-		b.Lacks = lacks(b.File, "applications that the master has not named", unknown)
+		b.Lacks = describeOmission(b.File, "applications that the master has not named", unknown)
 	}
 }
 
-// sortData notes of which applications a backup has the data.
-func sortData(b *api.Backup, names []string, has func(name string) (bool, error)) {
+func classifyData(b *api.Backup, names []string, has func(name string) (bool, error)) {
 	var why error
 	for _, name := range names {
 		switch there, err := has(name); {
@@ -88,11 +87,11 @@ func sortData(b *api.Backup, names []string, has func(name string) (bool, error)
 		b.WithoutData = append(b.WithoutData, name)
 	}
 	if len(b.WithoutData) > 0 {
-		b.Lacks = lacks(b.File, api.AppPaths(b.WithoutData), why)
+		b.Lacks = describeOmission(b.File, api.AppPaths(b.WithoutData), why)
 	}
 }
 
-func lacks(file, what string, why error) string {
+func describeOmission(file, what string, why error) string {
 	again := "`sudo relevo backup " + filepath.Dir(file) + " --applications`"
 	if why == nil {
 		return "the backup lacks the data of " + what + ": " + again + " writes one with it"
@@ -109,7 +108,7 @@ func (w Write) writeData(ctx context.Context, dir *folder.Folder, b *Written, na
 	defer part.Discard()
 	part.Spare = spareBackups * b.Bytes
 	w.Progress.Step("copying the data of " + name + ", and writing it")
-	keys, err := w.fetch(ctx, part, api.PathAppBackup, url.Values{api.ParamApp: {name}}, func(bare io.Reader, _ *counter) error {
+	keys, err := w.fetch(ctx, part, api.PathAppBackup, url.Values{api.ParamApp: {name}}, func(bare io.Reader, _ *progressReader) error {
 		_, err := archive.ReadData(bare, name, nil)
 		return err
 	})
@@ -143,7 +142,7 @@ func (f *File) VerifyData(ctx context.Context, name string) (m archive.DataManif
 func (f *File) CheckData(ctx context.Context, m archive.Manifest) (b api.Backup, broken bool) {
 	b.File = f.Path
 	beside := folder.DataBeside(f.Path)
-	sortData(&b, slices.Compact(slices.Sorted(slices.Values(slices.Concat(beside, m.Applications)))), func(name string) (bool, error) {
+	classifyData(&b, slices.Compact(slices.Sorted(slices.Values(slices.Concat(beside, m.Applications)))), func(name string) (bool, error) {
 		if !slices.Contains(beside, name) {
 			return false, nil
 		}

@@ -53,7 +53,7 @@ func (f *File) Read(ctx context.Context, step string, use func(bare io.Reader) e
 		return fmt.Errorf("%s has changed since it was checked: type the command again", f.Path)
 	}
 	f.Progress.Step(step)
-	bare, encrypted, err := archive.Unseal(&counter{ctx: ctx, r: file, total: fi.Size(), progress: f.Progress}, f.Keys)
+	bare, encrypted, err := archive.Unseal(&progressReader{ctx: ctx, r: file, total: fi.Size(), progress: f.Progress}, f.Keys)
 	if f.Encrypted = encrypted; err == nil {
 		err = use(bare)
 	}
@@ -99,15 +99,15 @@ func (f *File) Examine(ctx context.Context, agent *api.Client, q url.Values) (fo
 	return found, err
 }
 
-// counter tells how much was read, and ends with its context.
-type counter struct {
+// progressReader tells how much was read, and ends with its context.
+type progressReader struct {
 	ctx         context.Context
 	r           io.Reader
 	done, total int64
 	progress    Progress
 }
 
-func (c *counter) Read(p []byte) (int, error) {
+func (c *progressReader) Read(p []byte) (int, error) {
 	if err := c.ctx.Err(); err != nil {
 		return 0, err
 	}

@@ -63,26 +63,26 @@ func KeyText(key *age.X25519Identity) string {
 	return fmt.Sprintf("# opens backups of relevo\n# public key: %s\n%s\n", key.Recipient(), key)
 }
 
-// sealing is what becomes of a backup that names no recipient, on a disk that others can read.
-type sealing struct {
-	key    string // public; "" = the backup is not encrypted
-	stored bool   // the owner has the key
-	waits  bool   // unattended backups are not encrypted until then
+// encryptionChoice is what becomes of a backup that names no recipient, on a disk that others can read.
+type encryptionChoice struct {
+	key         string // public; "" = the backup is not encrypted
+	isKeyStored bool   // the owner has the key
+	waits       bool   // unattended backups are not encrypted until then
 }
 
-// chooseSealing encrypts to the generated key, unless that would change backups that nobody watches: those on a disk
+// chooseEncryption encrypts to the generated key, unless that would change backups that nobody watches: those on a disk
 // that has had unencrypted ones, by the schedule or by a script. Their owner may not know of the key.
-func (w Write) chooseSealing(at folder.Place, own api.BackupWriter) (s sealing, err error) {
+func (w Write) chooseEncryption(at folder.Place, own api.BackupWriter) (s encryptionChoice, err error) {
 	habit := slices.ContainsFunc(own.Unencrypted, at.OnSameDisk) || hasUnencrypted(at.Path)
 	if habit && !w.Attended && own.StoredKey == "" { // it needs no key, so nothing about one can fail it
-		return sealing{waits: true}, nil
+		return encryptionChoice{waits: true}, nil
 	}
 	key, err := w.MakeKey()
 	if err != nil {
 		return s, fmt.Errorf("others can read %s (%s), so the backup has to be encrypted: %w", at.Path, at.Mount.Kind, err)
 	}
 	s.key = key.Recipient().String()
-	s.stored = s.key == own.StoredKey
+	s.isKeyStored = s.key == own.StoredKey
 	s.waits = habit && own.StoredKey == ""
 	return s, nil
 }
@@ -95,7 +95,7 @@ func hasUnencrypted(dir string) bool {
 }
 
 // warning asks the owner to store the key.
-func (s sealing) warning(at folder.Place) string {
+func (s encryptionChoice) warning(at folder.Place) string {
 	others := fmt.Sprintf("%s (%s) keeps no mode 0600", at.Path, at.Mount.Kind)
 	if s.key == "" {
 		return others + ", so others can read every secret of the cluster: type `sudo relevo backup key`; once you have stored that key, backups there are encrypted"

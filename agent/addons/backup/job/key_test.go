@@ -26,17 +26,17 @@ func TestChooseSealing(t *testing.T) {
 	for name, c := range map[string]struct {
 		own      api.BackupWriter
 		attended bool
-		want     sealing
+		want     encryptionChoice
 	}{
-		"the first":                    {want: sealing{key: public}},
-		"others were on another disk":  {own: api.BackupWriter{Unencrypted: []string{"/media/usb2"}}, want: sealing{key: public}},
-		"an existing schedule":         {own: api.BackupWriter{Unencrypted: monday}, want: sealing{waits: true}},
-		"a person beside it":           {own: api.BackupWriter{Unencrypted: monday}, attended: true, want: sealing{key: public, waits: true}},
-		"its owner has the key":        {own: api.BackupWriter{Unencrypted: monday, StoredKey: public}, want: sealing{key: public, stored: true}},
-		"the key was replaced by hand": {own: api.BackupWriter{Unencrypted: monday, StoredKey: "age1other"}, want: sealing{key: public}},
+		"the first":                    {want: encryptionChoice{key: public}},
+		"others were on another disk":  {own: api.BackupWriter{Unencrypted: []string{"/media/usb2"}}, want: encryptionChoice{key: public}},
+		"an existing schedule":         {own: api.BackupWriter{Unencrypted: monday}, want: encryptionChoice{waits: true}},
+		"a person beside it":           {own: api.BackupWriter{Unencrypted: monday}, attended: true, want: encryptionChoice{key: public, waits: true}},
+		"its owner has the key":        {own: api.BackupWriter{Unencrypted: monday, StoredKey: public}, want: encryptionChoice{key: public, isKeyStored: true}},
+		"the key was replaced by hand": {own: api.BackupWriter{Unencrypted: monday, StoredKey: "age1other"}, want: encryptionChoice{key: public}},
 	} {
 		w := Write{Config: &config.Config{}, Attended: c.attended, MakeKey: func() (*age.X25519Identity, error) { return key, nil }}
-		got, err := w.chooseSealing(stick, w.ownWriter(api.Backups{Writers: []api.BackupWriter{c.own}}))
+		got, err := w.chooseEncryption(stick, w.ownWriter(api.Backups{Writers: []api.BackupWriter{c.own}}))
 		if err != nil || got != c.want {
 			t.Errorf("%s: %+v, %v; want %+v", name, got, err, c.want)
 		}
@@ -51,7 +51,7 @@ func TestScheduleOnNewCardWaitsForTheKey(t *testing.T) {
 			t.Fatal(err)
 		}
 		//lint:ignore SA1019 Most backups have a classic key.
-		got, err := Write{MakeKey: age.GenerateX25519Identity}.chooseSealing(stick, api.BackupWriter{})
+		got, err := Write{MakeKey: age.GenerateX25519Identity}.chooseEncryption(stick, api.BackupWriter{})
 		if err != nil || (got.key != "") != encrypted || got.waits == encrypted {
 			t.Errorf("beside a backup that is encrypted: %t, it chooses %+v (%v)", encrypted, got, err)
 		}

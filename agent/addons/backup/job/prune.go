@@ -34,7 +34,7 @@ func (w Write) Prune(ctx context.Context, confirm func(PrunePlan) (bool, error))
 	if _, err := os.Stat(w.Folder); err != nil { // open would create it
 		return PrunePlan{}, fmt.Errorf("open the backup directory: %w: check that its disk is mounted", err)
 	}
-	dir, err := w.open(all)
+	dir, err := w.openFolder(all)
 	if err != nil {
 		return PrunePlan{}, err
 	}
@@ -47,7 +47,7 @@ func (w Write) Prune(ctx context.Context, confirm func(PrunePlan) (bool, error))
 	if err != nil {
 		return PrunePlan{}, err
 	}
-	plan := PrunePlan{Backups: p.describe(), Surplus: []string{}}
+	plan := PrunePlan{Backups: p.listAll(), Surplus: []string{}}
 	for _, b := range surplus {
 		plan.Surplus = append(plan.Surplus, p.path(b.Name))
 	}
@@ -55,7 +55,7 @@ func (w Write) Prune(ctx context.Context, confirm func(PrunePlan) (bool, error))
 		return plan, err
 	}
 	plan.Pruned, err = p.remove(surplus)
-	return plan, errors.Join(err, Note(ctx, w.Agent, w.By, p.note(api.BackupNote{Pruned: plan.Pruned})))
+	return plan, errors.Join(err, Note(ctx, w.Agent, w.By, p.addPlanTo(api.BackupNote{Pruned: plan.Pruned})))
 }
 
 // pruner applies package retention to a directory.
@@ -74,7 +74,7 @@ func (w Write) newPruner(dir *folder.Folder, all api.Backups) (*pruner, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the index of this host's backups: %w", err)
 	}
-	p := &pruner{dir: dir, conf: w.Config.Backup, progress: w.Progress, clusterID: all.ClusterID, known: w.known(all), own: own, verified: map[string]bool{}}
+	p := &pruner{dir: dir, conf: w.Config.Backup, progress: w.Progress, clusterID: all.ClusterID, known: w.ownBackups(all), own: own, verified: map[string]bool{}}
 	for _, k := range p.known { // `relevo backup check` tells only the agent
 		if i := p.find(k.File); i >= 0 && k.Checked != nil {
 			own[i].Started = k.Started()
@@ -105,9 +105,9 @@ func (p *pruner) afterBackup(ctx context.Context, b retention.Backup) (pruned []
 	return p.remove(surplus)
 }
 
-// adopt adds what this host wrote before it kept an index. The agent must list the file with its size, and the file must
+// indexOldBackups adds what this host wrote before it kept an index. The agent must list the file with its size, and the file must
 // have this cluster's ID. An encrypted one cannot show that, and so is never pruned.
-func (p *pruner) adopt(ctx context.Context) {
+func (p *pruner) indexOldBackups(ctx context.Context) {
 	claimed, err := p.dir.Claimed()
 	if err != nil {
 		return // any file may be in the index that cannot be read
@@ -117,14 +117,14 @@ func (p *pruner) adopt(ctx context.Context) {
 			continue
 		}
 		if b, ok := p.identify(ctx, k); ok {
-			p.own = slices.Insert(p.own, p.position(b.At), b)
+			p.own = slices.Insert(p.own, p.insertionIndex(b.At), b)
 			p.verified[b.Name] = true
 		}
 	}
 }
 
-// position returns the place in p.own after all backups that are newer than at, but not before the last written.
-func (p *pruner) position(at time.Time) int {
+// insertionIndex returns the place in p.own after all backups that are newer than at, but not before the last written.
+func (p *pruner) insertionIndex(at time.Time) int {
 	i := len(p.own)
 	for i > 1 && p.own[i-1].At.Before(at) {
 		i--
@@ -159,7 +159,7 @@ func (p *pruner) checksum(ctx context.Context, name string) (retention.File, err
 	defer file.Close()
 	p.progress.Step("reading " + name)
 	h := sha256.New()
-	n, err := io.Copy(h, &counter{ctx: ctx, r: file, progress: p.progress})
+	n, err := io.Copy(h, &progressReader{ctx: ctx, r: file, progress: p.progress})
 	return retention.File{Name: name, Bytes: n, SHA256: hex.EncodeToString(h.Sum(nil))}, err
 }
 
@@ -181,7 +181,7 @@ func (p *pruner) verify(ctx context.Context, b *retention.Backup) bool {
 // provenSurplus returns the backups that may be deleted. It reads each of them, the next later one that is kept, and
 // the newest. If one of these has changed, it plans again without it.
 func (p *pruner) provenSurplus(ctx context.Context) ([]retention.Backup, error) {
-	p.adopt(ctx)
+	p.indexOldBackups(ctx)
 	for ctx.Err() == nil {
 		if surplus, proven := p.tryPlan(ctx); proven && ctx.Err() == nil {
 			return surplus, nil
@@ -224,8 +224,8 @@ func (p *pruner) remove(surplus []retention.Backup) (pruned []string, err error)
 	return pruned, errors.Join(err, p.dir.Save(p.own))
 }
 
-// describe lists all backups in the directory, whoever wrote them.
-func (p *pruner) describe() []api.Backup {
+// listAll lists all backups in the directory, whoever wrote them.
+func (p *pruner) listAll() []api.Backup {
 	list, _ := folder.List(p.dir.Path) // newPruner has read the directory
 	now := retention.Plan(p.own, p.conf, time.Local)
 	next := retention.Forecast(p.own, p.conf, time.Now())
@@ -245,10 +245,10 @@ func (p *pruner) describe() []api.Backup {
 	return append([]api.Backup{}, list...)
 }
 
-// note adds the plan for this host's backups to a note, for `relevo backup list`. It leaves out those that adopt may
+// addPlanTo adds the plan for this host's backups to a note, for `relevo backup list`. It leaves out those that indexOldBackups may
 // still take.
-func (p *pruner) note(n api.BackupNote) api.BackupNote {
-	for _, b := range p.describe() {
+func (p *pruner) addPlanTo(n api.BackupNote) api.BackupNote {
+	for _, b := range p.listAll() {
 		if p.find(b.File) >= 0 || slices.ContainsFunc(p.known, func(k api.Backup) bool { return k.File == b.File && k.Encrypted }) {
 			n.Plan = append(n.Plan, api.Backup{File: b.File, Retention: b.Retention})
 		}

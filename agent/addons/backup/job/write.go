@@ -59,7 +59,7 @@ func (w Write) Run(ctx context.Context) (out Written, err error) {
 	if err != nil {
 		return out, err
 	}
-	dir, err := w.open(all)
+	dir, err := w.openFolder(all)
 	if errors.Is(err, folder.ErrBusy) {
 		return out, err
 	}
@@ -80,7 +80,7 @@ func (w Write) Run(ctx context.Context) (out Written, err error) {
 	return out, err
 }
 
-func (w Write) open(all api.Backups) (*folder.Folder, error) {
+func (w Write) openFolder(all api.Backups) (*folder.Folder, error) {
 	own := w.ownWriter(all)
 	return folder.Open(w.Folder, w.Config.DataDir, all.Owner, own.Folder == w.Folder && own.Apart)
 }
@@ -93,15 +93,15 @@ func (w Write) ownWriter(all api.Backups) (own api.BackupWriter) {
 	return own
 }
 
-// known returns what this host has written, according to its agent.
-func (w Write) known(all api.Backups) []api.Backup {
+// ownBackups returns what this host has written, according to its agent.
+func (w Write) ownBackups(all api.Backups) []api.Backup {
 	return slices.DeleteFunc(slices.Clone(all.Backups), func(b api.Backup) bool { return b.Node != w.Config.Node })
 }
 
 // writeAndPrune also returns the note for the agent. A failure of retention never fails the backup.
 func (w Write) writeAndPrune(ctx context.Context, dir *folder.Folder, all api.Backups) (Written, api.BackupNote, error) {
 	note := api.BackupNote{Folder: w.Folder}
-	all.Backups = slices.DeleteFunc(w.known(all), func(b api.Backup) bool {
+	all.Backups = slices.DeleteFunc(w.ownBackups(all), func(b api.Backup) bool {
 		if filepath.Dir(b.File) != dir.Path {
 			return false
 		}
@@ -118,7 +118,7 @@ func (w Write) writeAndPrune(ctx context.Context, dir *folder.Folder, all api.Ba
 	}
 	if pruneErr == nil {
 		out.Pruned, pruneErr = p.afterBackup(ctx, out.entry)
-		note = p.note(note)
+		note = p.addPlanTo(note)
 	}
 	if pruneErr != nil {
 		out.Warnings = append(out.Warnings, "retention was not applied: "+pruneErr.Error())
@@ -137,9 +137,9 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 	defer part.Discard()
 	private, err := part.IsPrivate()
 	exposed := !private && len(w.Config.Backup.Recipients) == 0
-	var seal sealing
+	var seal encryptionChoice
 	if err == nil && exposed {
-		seal, err = w.chooseSealing(dir.Place, own)
+		seal, err = w.chooseEncryption(dir.Place, own)
 	}
 	if err != nil {
 		return out, fmt.Errorf("write a backup: %w", err)
@@ -151,9 +151,9 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 		conf.Backup.Recipients = []string{seal.key}
 		w.Config = &conf
 	}
-	applications, unprotected, unknown := w.installed(ctx, known)
+	applications, unprotected, unknown := w.protectedNames(ctx, known)
 	w.Progress.Step("asking for the data")
-	keys, err := w.fetch(ctx, part, api.PathBackupRead, url.Values{api.ParamApp: applications}, func(bare io.Reader, counted *counter) error {
+	keys, err := w.fetch(ctx, part, api.PathBackupRead, url.Values{api.ParamApp: applications}, func(bare io.Reader, counted *progressReader) error {
 		_, err := archive.Read(bare, func(m archive.Manifest) (io.Writer, error) {
 			w.Progress.Step(fmt.Sprintf("writing revision %d, from %s", m.Revision, m.Node))
 			counted.total = m.DatastoreBytes + m.OtherBytes
@@ -178,8 +178,8 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 	out.Warnings = dir.Warnings()
 	if exposed {
 		out.Key, out.Readable = seal.key, seal.key == ""
-		out.KeyUnstored, out.KeyAwaited = !seal.stored, seal.waits
-		if !seal.stored {
+		out.KeyUnstored, out.KeyAwaited = !seal.isKeyStored, seal.waits
+		if !seal.isKeyStored {
 			out.Warnings = append(out.Warnings, seal.warning(dir.Place))
 		}
 	}
@@ -199,7 +199,7 @@ func (w Write) write(ctx context.Context, dir *folder.Folder, known []api.Backup
 	if len(unprotected) > 0 {
 		out.Unprotected = api.SomeOf(unprotected)
 	}
-	out.Uncopied = w.uncopied(ctx)
+	out.Uncopied = w.unprotectedServices(ctx)
 	out.WantsData = w.wantsData(own)
 	w.addData(ctx, dir, &out, applications, unknown)
 	out.entry.Started = out.Started()
@@ -222,7 +222,7 @@ func publish(dir *folder.Folder, part *folder.Part, m archive.Manifest, encrypte
 }
 
 // fetch writes a stream of the agent while check reads it, and returns the key that opens the file.
-func (w Write) fetch(ctx context.Context, part *folder.Part, path string, q url.Values, check func(bare io.Reader, counted *counter) error) ([]archive.Key, error) {
+func (w Write) fetch(ctx context.Context, part *folder.Part, path string, q url.Values, check func(bare io.Reader, counted *progressReader) error) ([]archive.Key, error) {
 	q.Set(api.ParamBy, w.By)
 	answer, err := w.Agent.Stream(ctx, path, q, nil)
 	if err != nil {
@@ -234,7 +234,7 @@ func (w Write) fetch(ctx context.Context, part *folder.Part, path string, q url.
 	if err != nil {
 		return nil, err
 	}
-	counted := &counter{ctx: ctx, r: answer, progress: w.Progress}
+	counted := &progressReader{ctx: ctx, r: answer, progress: w.Progress}
 	err = check(io.TeeReader(counted, sealed), counted)
 	for _, end := range []func() error{sealed.Close, buffered.Flush, part.Flush} {
 		if err == nil {

@@ -27,18 +27,17 @@ func Fits(m archive.Manifest, cfg *config.Config) error {
 	}
 	if cp := cfg.Candidate.ControlPlane; m.Kind != string(cp.Kind) || m.Datastore != string(cp.Datastore.Kind) {
 		return fmt.Errorf("the backup is of %s, and %s runs %s: `sudo relevo init --restore FILE` starts it on a host that is in no cluster",
-			describe(m.Kind, m.Datastore), cfg.Node, describe(string(cp.Kind), string(cp.Datastore.Kind)))
+			describeKind(m.Kind, m.Datastore), cfg.Node, describeKind(string(cp.Kind), string(cp.Datastore.Kind)))
 	}
 	return nil
 }
 
 // Versions names what has written a backup.
 func Versions(m archive.Manifest) string {
-	return fmt.Sprintf("%s, Kubernetes %s, relevo %s", describe(m.Kind, m.Datastore), cmp.Or(m.Version, "unknown"), m.Relevo)
+	return fmt.Sprintf("%s, Kubernetes %s, relevo %s", describeKind(m.Kind, m.Datastore), cmp.Or(m.Version, "unknown"), m.Relevo)
 }
 
-// describe names a kind of control plane for people.
-func describe(kind, datastore string) string {
+func describeKind(kind, datastore string) string {
 	if kind == string(config.KindUnits) {
 		return "own units on " + datastore
 	}
