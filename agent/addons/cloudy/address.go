@@ -49,7 +49,7 @@ func hostAddresses(i net.Interface) (list []netip.Addr) {
 		if !ok {
 			continue
 		}
-		if ip, ok := netip.AddrFromSlice(n.IP); ok && ip.Unmap().Is4() && reachable(ip) {
+		if ip, ok := netip.AddrFromSlice(n.IP); ok && ip.Unmap().Is4() && isReachable(ip) {
 			list = append(list, ip.Unmap())
 		}
 	}

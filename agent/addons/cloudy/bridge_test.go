@@ -428,7 +428,7 @@ func TestManyMembers(t *testing.T) {
 		b.updateMembers(serf.EventMemberJoin, []serf.Member{{Name: fmt.Sprint("n", i), Tags: map[string]string{tagName: tag}}})
 	}
 	rounds := 0
-	for b.readSome() {
+	for b.decodeRound() {
 		rounds++
 	}
 	if s := b.Status(); s.Members != maxPeers || s.Entries != maxEntries || rounds != maxPeers/perRound {
@@ -437,7 +437,7 @@ func TestManyMembers(t *testing.T) {
 	for i := range maxPeers + 500 {
 		b.updateMembers(serf.EventMemberFailed, []serf.Member{{Name: fmt.Sprint("n", i)}})
 	}
-	b.readSome()
+	b.decodeRound()
 	if s := b.Status(); s.Members != 0 || s.Entries != 0 {
 		t.Errorf("%+v", s)
 	}
@@ -462,7 +462,7 @@ func TestBridgeConfig(t *testing.T) {
 	if err != nil || fmt.Sprint(b.cfg.Join) != "[10.1.2.3:5000 host:7 [2001:db8::1]:5000 [2001:db8::1]:8]" {
 		t.Errorf("%v, %v", b, err)
 	}
-	c, err := b.settings(nil)
+	c, err := b.serfConfig(nil)
 	if err != nil || c.ProtocolVersion != 4 || c.MemberlistConfig.SecretKey != nil || c.MemberlistConfig.Keyring != nil || c.MemberlistConfig.ProbeInterval != 5*time.Second {
 		t.Errorf("%+v, %v", c, err)
 	}

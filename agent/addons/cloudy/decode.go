@@ -40,32 +40,32 @@ const (
 // error. It sets Type and Origin; the caller sets Node and Since.
 func Decode(tag string, limits Limits) ([]Entry, error) {
 	limits = limits.orDefaults()
-	plain, err := unpack(tag, limits)
+	plain, err := decompressTag(tag, limits)
 	if plain == nil {
 		return nil, fmt.Errorf("read Cloudy's list of services: %w", err)
 	}
-	entries, err2 := parseAny(plain, limits.Entries)
+	entries, err2 := parseAnyVersion(plain, limits.Entries)
 	if err = errors.Join(err, err2); err != nil {
 		err = fmt.Errorf("read Cloudy's list of services: %w", err)
 	}
 	return entries, err
 }
 
-// parseAny reads the lists of all versions of Cloudy. Those from before October 2018 put the
+// parseAnyVersion reads the lists of all versions of Cloudy. Those from before October 2018 put the
 // last service in apostrophes.
-func parseAny(plain []byte, max int) ([]Entry, error) {
-	entries, err := parse(plain, max)
+func parseAnyVersion(plain []byte, max int) ([]Entry, error) {
+	entries, err := parseArray(plain, max)
 	if err != nil && bytes.IndexByte(plain, '\'') >= 0 {
-		if more, err2 := parse(bytes.ReplaceAll(plain, []byte{'\''}, []byte{'"'}), max); len(more) > len(entries) {
+		if more, err2 := parseArray(bytes.ReplaceAll(plain, []byte{'\''}, []byte{'"'}), max); len(more) > len(entries) {
 			return more, err2
 		}
 	}
 	return entries, err
 }
 
-// unpack undoes base64 and bzip2. It returns what comes before an error or limit together with
+// decompressTag undoes base64 and bzip2. It returns what comes before an error or limit together with
 // the error.
-func unpack(tag string, limits Limits) ([]byte, error) {
+func decompressTag(tag string, limits Limits) ([]byte, error) {
 	if len(tag) > limits.Tag {
 		return nil, fmt.Errorf("it has %d bytes, %d are read", len(tag), limits.Tag)
 	}
@@ -89,8 +89,7 @@ func unpack(tag string, limits Limits) ([]byte, error) {
 	return plain, err
 }
 
-// parse reads the array as far as possible.
-func parse(plain []byte, max int) (entries []Entry, err error) {
+func parseArray(plain []byte, max int) (entries []Entry, err error) {
 	d := json.NewDecoder(bytes.NewReader(plain))
 	if t, err := d.Token(); err != nil || t != json.Delim('[') {
 		return nil, errors.Join(errors.New("it is not a JSON array"), err)
@@ -109,7 +108,7 @@ func parse(plain []byte, max int) (entries []Entry, err error) {
 		} else if err != nil {
 			return entries, fmt.Errorf("after %d services: %w", len(entries), err)
 		}
-		if e, ok := entry(values); ok {
+		if e, ok := toEntry(values); ok {
 			entries = append(entries, e)
 		} else {
 			unusable++
@@ -124,15 +123,15 @@ func parse(plain []byte, max int) (entries []Entry, err error) {
 	return entries, nil
 }
 
-// entry converts one service. Only type and description are required.
-func entry(values map[string]json.RawMessage) (Entry, bool) {
-	description := clean(text(values["d"]), maxText)
+// toEntry converts one service. Only type and description are required.
+func toEntry(values map[string]json.RawMessage) (Entry, bool) {
+	description := sanitizeForeign(jsonText(values["d"]), maxText)
 	e := Entry{
 		Name:       sanitize.Cut(description, maxName),
-		Type:       dnsType(text(values["s"])),
-		Host:       clean(text(values["m"]), maxText),
-		MicroCloud: clean(text(values["e"]), maxName),
-		TXT:        splitTXT(sanitize.Cut(text(values["t"]), maxTXT)),
+		Type:       dnsType(jsonText(values["s"])),
+		Host:       sanitizeForeign(jsonText(values["m"]), maxText),
+		MicroCloud: sanitizeForeign(jsonText(values["e"]), maxName),
+		TXT:        splitTXT(sanitize.Cut(jsonText(values["t"]), maxTXT)),
 		Origin:     OriginCloudy,
 	}
 	if e.Name == "" {
@@ -141,24 +140,24 @@ func entry(values map[string]json.RawMessage) (Entry, bool) {
 	if description != e.Name {
 		e.Description = description
 	}
-	if p, err := strconv.Atoi(text(values["p"])); err == nil && p > 0 && p < 65536 {
+	if p, err := strconv.Atoi(jsonText(values["p"])); err == nil && p > 0 && p < 65536 {
 		e.Port = p
 	}
-	if a, err := netip.ParseAddr(text(values["i"])); err == nil && reachable(a) {
+	if a, err := netip.ParseAddr(jsonText(values["i"])); err == nil && isReachable(a) {
 		e.Addrs = []netip.Addr{a.Unmap()}
 	}
 	return e, e.Type != "" && e.Name != ""
 }
 
-// reachable reports whether another host can have this address: not loopback, unspecified,
+// isReachable reports whether another host can have this address: not loopback, unspecified,
 // multicast or broadcast.
-func reachable(a netip.Addr) bool {
+func isReachable(a netip.Addr) bool {
 	a = a.Unmap()
 	return a.Zone() == "" && a.IsGlobalUnicast() && a != netip.AddrFrom4([4]byte{255, 255, 255, 255})
 }
 
-// text returns a JSON string or number as text; "" for anything else.
-func text(v json.RawMessage) string {
+// jsonText returns a JSON string or number as text; "" for anything else.
+func jsonText(v json.RawMessage) string {
 	var s string
 	if len(v) > 0 && v[0] == '"' && json.Unmarshal(v, &s) == nil {
 		return strings.TrimSpace(s)

@@ -186,7 +186,7 @@ func FuzzDecodePlain(f *testing.F) {
 	f.Add([]byte(`[{"s":"http","d":"x","m":"pi.guifi.local","i":"10.1.2.3","p":80,"e":"home","t":"a=1&b=2 c"}]`))
 	f.Add([]byte(`[{'s':'http','d':'x'},{"s":"\u003c\ud800","d":"\u202e<","D":[[[{}]]]},null,`))
 	f.Fuzz(func(t *testing.T, plain []byte) {
-		got, err := parseAny(plain, 20) // without compression, which FuzzDecodeTag covers
+		got, err := parseAnyVersion(plain, 20) // without compression, which FuzzDecodeTag covers
 		if len(got) > 20 {
 			t.Errorf("%d entries, %v", len(got), err)
 		}

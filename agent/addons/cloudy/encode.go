@@ -61,16 +61,16 @@ func Encode(entries []Entry, here Here, limit int) (tag string, left []Left) {
 	limit = cmp.Or(limit, MaxTag)
 	entries = slices.Clone(entries)
 	sort.Slice(entries, func(i, j int) bool {
-		return cmp.Or(entries[i].Since.Compare(entries[j].Since), compare(entries[i], entries[j])) < 0
+		return cmp.Or(entries[i].Since.Compare(entries[j].Since), compareEntries(entries[i], entries[j])) < 0
 	})
-	var all []encoded
+	var all []encodedEntry
 	seen := map[service]bool{}
 	for _, e := range entries {
 		if e.Origin == OriginCloudy {
 			continue
 		}
 		s := toService(e, here)
-		why := s.problem()
+		why := s.whyUnlistable()
 		key := service{Type: s.Type, Addr: s.Addr, Port: s.Port}
 		if why == "" && seen[key] {
 			why = "another service has the same type, address and port"
@@ -80,10 +80,10 @@ func Encode(entries []Entry, here Here, limit int) (tag string, left []Left) {
 			continue
 		}
 		seen[key] = true
-		all = append(all, encoded{e, s})
+		all = append(all, encodedEntry{e, s})
 	}
-	fits := func(list []encoded) bool {
-		tag = pack(list)
+	fits := func(list []encodedEntry) bool {
+		tag = compressTag(list)
 		return len(tag) <= limit
 	}
 	// Find how many entries from the front fit: double the number, then bisect.
@@ -113,7 +113,7 @@ func Encode(entries []Entry, here Here, limit int) (tag string, left []Left) {
 	for _, e := range full {
 		left = append(left, Left{e, fmt.Sprintf("the list is full: %d services in %d bytes", len(list), limit)})
 	}
-	return pack(list), left
+	return compressTag(list), left
 }
 
 // toService converts an entry and makes it safe to write. Details that our own entries lack
@@ -121,16 +121,16 @@ func Encode(entries []Entry, here Here, limit int) (tag string, left []Left) {
 func toService(e Entry, here Here) service {
 	s := service{
 		Type:        bareType(e.Type),
-		Description: cmp.Or(safe(e.Description, wireText), safe(e.Name, wireText)),
-		Host:        safe(e.Host, wireText),
-		MicroCloud:  safe(e.MicroCloud, wireText),
+		Description: cmp.Or(safeForCloudy(e.Description, wireText), safeForCloudy(e.Name, wireText)),
+		Host:        safeForCloudy(e.Host, wireText),
+		MicroCloud:  safeForCloudy(e.MicroCloud, wireText),
 		TXT:         joinTXT(e.TXT, wireTXT),
 	}
 	if e.Port > 0 {
 		s.Port = strconv.Itoa(e.Port)
 	}
 	for _, a := range e.Addrs {
-		if a = a.Unmap(); a.Is4() && reachable(a) {
+		if a = a.Unmap(); a.Is4() && isReachable(a) {
 			s.Addr = a.String()
 			break
 		}
@@ -138,16 +138,16 @@ func toService(e Entry, here Here) service {
 	if e.Origin == OriginCloudy {
 		return s
 	}
-	s.Host = cmp.Or(s.Host, safe(cmp.Or(e.Node, here.Node), wireText)+"."+safe(cmp.Or(here.Cloud, defaultCloud), wireText)+".local")
-	s.MicroCloud = cmp.Or(s.MicroCloud, safe(here.MicroCloud, wireText))
+	s.Host = cmp.Or(s.Host, safeForCloudy(cmp.Or(e.Node, here.Node), wireText)+"."+safeForCloudy(cmp.Or(here.Cloud, defaultCloud), wireText)+".local")
+	s.MicroCloud = cmp.Or(s.MicroCloud, safeForCloudy(here.MicroCloud, wireText))
 	if len(e.Addrs) == 0 && here.Addr.Is4() {
 		s.Addr = here.Addr.String()
 	}
 	return s
 }
 
-// problem returns why a service cannot be in the list; "" if it can.
-func (s service) problem() string {
+// whyUnlistable returns why a service cannot be in the list; "" if it can.
+func (s service) whyUnlistable() string {
 	port, _ := strconv.Atoi(s.Port)
 	switch {
 	case s.Type == "":
@@ -162,15 +162,14 @@ func (s service) problem() string {
 	return ""
 }
 
-// encoded is an entry together with its form in the list.
-type encoded struct {
+type encodedEntry struct {
 	entry Entry
 	service
 }
 
-// pack writes the tag. It sorts the services, which also makes the result shorter, because
+// compressTag writes the tag. It sorts the services, which also makes the result shorter, because
 // similar ones stand together.
-func pack(list []encoded) string {
+func compressTag(list []encodedEntry) string {
 	if len(list) == 0 {
 		return ""
 	}

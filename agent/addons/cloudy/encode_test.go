@@ -21,7 +21,7 @@ func plainOf(t *testing.T, tag string) string {
 	if tag == "" {
 		return ""
 	}
-	plain, err := unpack(tag, Limits{Tag: 1 << 20, Plain: 1 << 20})
+	plain, err := decompressTag(tag, Limits{Tag: 1 << 20, Plain: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,11 +195,11 @@ func TestSafe(t *testing.T) {
 		"a\x00b\x1b[31mc\u202ed\xff": "ab[31mcd",
 		"Cámara 📷":                   "Cámara_📷",
 	} {
-		if got := safe(in, 100); got != want {
+		if got := safeForCloudy(in, 100); got != want {
 			t.Errorf("%q: %q, want %q", in, got, want)
 		}
 	}
-	if got := safe("ééé", 5); got != "éé" {
+	if got := safeForCloudy("ééé", 5); got != "éé" {
 		t.Errorf("%q", got)
 	}
 	if got := joinTXT([]string{"a=1", "", "long=" + strings.Repeat("x", 30), "b=2 & 3"}, 20); got != "a=1&b=2_+_3" {

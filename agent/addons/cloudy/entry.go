@@ -27,8 +27,8 @@ type Entry struct {
 	Since       time.Time
 }
 
-// compare orders entries by everything except Since.
-func compare(a, b Entry) int {
+// compareEntries orders entries by everything except Since.
+func compareEntries(a, b Entry) int {
 	return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Description, b.Description),
 		cmp.Compare(a.Node, b.Node), cmp.Compare(a.Host, b.Host), cmp.Compare(a.MicroCloud, b.MicroCloud), cmp.Compare(a.Port, b.Port),
 		slices.CompareFunc(a.Addrs, b.Addrs, netip.Addr.Compare), slices.Compare(a.TXT, b.TXT))
@@ -39,7 +39,7 @@ func dnsType(t string) string {
 	if strings.HasSuffix(t, "._tcp") || strings.HasSuffix(t, "._udp") {
 		t = bareType(t)
 	}
-	if t = label(t); t == "" {
+	if t = sanitizeType(t); t == "" {
 		return ""
 	}
 	return "_" + t + "._tcp"
@@ -48,12 +48,12 @@ func dnsType(t string) string {
 // bareType converts _http._tcp to http.
 func bareType(t string) string {
 	t = strings.TrimSuffix(strings.TrimSuffix(t, "._tcp"), "._udp")
-	return label(strings.TrimPrefix(t, "_"))
+	return sanitizeType(strings.TrimPrefix(t, "_"))
 }
 
-// label removes the characters that a type may not have. Cloudy's page also uses the type as
+// sanitizeType removes the characters that a type may not have. Cloudy's page also uses the type as
 // the id of an HTML element.
-func label(t string) string {
+func sanitizeType(t string) string {
 	t = strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '_' {
 			return r

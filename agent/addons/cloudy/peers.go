@@ -100,8 +100,8 @@ func (b *Bridge) updateMembers(what serf.EventType, members []serf.Member) {
 	wait.Wake(b.changes) // the number of members may have changed
 }
 
-// read unpacks changed lists until ctx ends, with a pause after each round.
-func (b *Bridge) read(ctx context.Context) {
+// decodeLoop unpacks changed lists until ctx ends, with a pause after each round.
+func (b *Bridge) decodeLoop(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -109,14 +109,14 @@ func (b *Bridge) read(ctx context.Context) {
 		case <-b.newList:
 		}
 		for more := true; more && ctx.Err() == nil; {
-			more = b.readSome()
+			more = b.decodeRound()
 			wait.For(ctx, readPause)
 		}
 	}
 }
 
-// readSome unpacks at most perRound lists, and reports whether there were any.
-func (b *Bridge) readSome() bool {
+// decodeRound unpacks at most perRound lists, and reports whether there were any.
+func (b *Bridge) decodeRound() bool {
 	unread := map[string]string{}
 	b.mu.Lock()
 	for node, p := range b.peers {
@@ -138,19 +138,19 @@ func (b *Bridge) readSome() bool {
 		b.mu.Lock()
 		// If it left or changed in the meantime, the result is outdated.
 		if p := b.peers[node]; p != nil && p.tag == tag {
-			p.entries, p.err, p.unread = adopt(entries, p.entries, node, now), err, false
+			p.entries, p.err, p.unread = withOrigin(entries, p.entries, node, now), err, false
 		}
 		b.mu.Unlock()
 	}
-	b.collect()
+	b.mergeLists()
 	return len(unread) > 0
 }
 
-// adopt sets the node of the entries, and keeps Since of those that were known before.
-func adopt(entries, before []Entry, node string, now time.Time) []Entry {
+// withOrigin sets the node of the entries, and keeps Since of those that were known before.
+func withOrigin(entries, before []Entry, node string, now time.Time) []Entry {
 	for i := range entries {
 		e := &entries[i]
-		e.Node, e.Since = clean(node, maxText), now
+		e.Node, e.Since = sanitizeForeign(node, maxText), now
 		for _, o := range before {
 			if o.Type == e.Type && o.Name == e.Name && o.Port == e.Port {
 				e.Since = o.Since
@@ -158,12 +158,11 @@ func adopt(entries, before []Entry, node string, now time.Time) []Entry {
 			}
 		}
 	}
-	sort.Slice(entries, func(i, j int) bool { return compare(entries[i], entries[j]) < 0 })
+	sort.Slice(entries, func(i, j int) bool { return compareEntries(entries[i], entries[j]) < 0 })
 	return entries
 }
 
-// collect combines the lists of all members.
-func (b *Bridge) collect() {
+func (b *Bridge) mergeLists() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var all []Entry
@@ -174,14 +173,14 @@ func (b *Bridge) collect() {
 			break
 		}
 	}
-	if !slices.EqualFunc(all, b.entries, func(a, b Entry) bool { return compare(a, b) == 0 && a.Since.Equal(b.Since) }) {
+	if !slices.EqualFunc(all, b.entries, func(a, b Entry) bool { return compareEntries(a, b) == 0 && a.Since.Equal(b.Since) }) {
 		b.entries = all
 		wait.Wake(b.changes)
 	}
 }
 
-// reset forgets all members when this host is not in the ring.
-func (b *Bridge) reset() {
+// forgetMembers forgets all members when this host is not in the ring.
+func (b *Bridge) forgetMembers() {
 	b.mu.Lock()
 	clear(b.peers)
 	clear(b.held)

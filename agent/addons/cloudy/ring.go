@@ -37,8 +37,8 @@ func (b *Bridge) Run(ctx context.Context) {
 	retry := wait.Backoff{First: firstWait, Longest: longestWait}
 	for {
 		begun := time.Now()
-		err := b.session(ctx)
-		b.reset()
+		err := b.runSerf(ctx)
+		b.forgetMembers()
 		if ctx.Err() != nil {
 			return
 		}
@@ -62,9 +62,9 @@ func (b *Bridge) setError(err error) bool {
 	return news
 }
 
-// settings returns the configuration of Serf. Protocol 4 and the timing of the WAN profile are
+// serfConfig returns the configuration of Serf. Protocol 4 and the timing of the WAN profile are
 // those of Cloudy. With others this host and the ring would take each other for dead.
-func (b *Bridge) settings(events chan<- serf.Event) (*serf.Config, error) {
+func (b *Bridge) serfConfig(events chan<- serf.Event) (*serf.Config, error) {
 	ml := memberlist.DefaultWANConfig()
 	ml.BindAddr, ml.BindPort = b.cfg.BindAddr, b.cfg.Port
 	ml.AdvertiseAddr, ml.AdvertisePort = cmp.Or(b.cfg.AdvertiseAddr, b.cfg.BindAddr), b.cfg.Port
@@ -104,16 +104,15 @@ func (b *Bridge) settings(events chan<- serf.Event) (*serf.Config, error) {
 	return c, nil
 }
 
-// session runs Serf until it or ctx ends.
-func (b *Bridge) session(ctx context.Context) error {
+func (b *Bridge) runSerf(ctx context.Context) error {
 	at := net.JoinHostPort(b.cfg.BindAddr, strconv.Itoa(b.cfg.Port))
 	events := make(chan serf.Event, 256)
-	conf, err := b.settings(events)
+	conf, err := b.serfConfig(events)
 	if err != nil {
 		return fmt.Errorf("enter Cloudy's ring at %s: %w", at, err)
 	}
 	tag := b.currentTag()
-	conf.Tags = tags(tag)
+	conf.Tags = serfTags(tag)
 	s, err := serf.Create(conf)
 	if err != nil {
 		conf.MemberlistConfig.Transport.Shutdown()
@@ -123,10 +122,10 @@ func (b *Bridge) session(ctx context.Context) error {
 	sctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	var tasks, listener sync.WaitGroup
-	listener.Go(func() { b.listen(events, ended) })
+	listener.Go(func() { b.handleEvents(events, ended) })
 	tasks.Go(func() { b.join(sctx, s) })
-	tasks.Go(func() { b.write(sctx, s, tag) })
-	tasks.Go(func() { b.read(sctx) })
+	tasks.Go(func() { b.gossipList(sctx, s, tag) })
+	tasks.Go(func() { b.decodeLoop(sctx) })
 	defer func() {
 		cancel()
 		tasks.Wait()
@@ -148,7 +147,7 @@ func (b *Bridge) session(ctx context.Context) error {
 	}
 }
 
-func tags(list string) map[string]string {
+func serfTags(list string) map[string]string {
 	if list == "" {
 		return map[string]string{}
 	}
@@ -161,13 +160,13 @@ func (b *Bridge) currentTag() string {
 	return b.tag
 }
 
-// write gossips the list whenever it differs from the last one written.
-func (b *Bridge) write(ctx context.Context, s *serf.Serf, written string) {
+// gossipList gossips the list whenever it differs from the last one written.
+func (b *Bridge) gossipList(ctx context.Context, s *serf.Serf, written string) {
 	for {
 		if tag := b.currentTag(); tag != written {
 			// An error means that no member confirmed the tag in time. The tag is set all the
 			// same, and spreads with the next exchange.
-			if err := s.SetTags(tags(tag)); err != nil {
+			if err := s.SetTags(serfTags(tag)); err != nil {
 				b.log.Debug("the list of services was not confirmed in time", "err", err)
 			}
 			written = tag
@@ -187,18 +186,18 @@ func (b *Bridge) write(ctx context.Context, s *serf.Serf, written string) {
 func (b *Bridge) join(ctx context.Context, s *serf.Serf) {
 	retry := wait.Backoff{First: firstWait, Longest: longestWait}
 	for in := false; ; {
-		present, alone := b.present()
+		present, alone := b.liveAddresses()
 		for _, a := range b.cfg.Join {
 			if ctx.Err() != nil {
 				return
 			}
-			if present[a] || a == b.self() {
+			if present[a] || a == b.ownAddress() {
 				continue
 			}
 			n, err := s.Join([]string{a}, true)
 			b.log.Debug("joining Cloudy's ring", "addr", a, "reached", n, "err", err)
 			if err == nil {
-				present, alone = b.present()
+				present, alone = b.liveAddresses()
 			}
 		}
 		next := settledWait
@@ -217,12 +216,12 @@ func (b *Bridge) join(ctx context.Context, s *serf.Serf) {
 	}
 }
 
-func (b *Bridge) self() string {
+func (b *Bridge) ownAddress() string {
 	return net.JoinHostPort(cmp.Or(b.cfg.AdvertiseAddr, b.cfg.BindAddr), strconv.Itoa(b.cfg.Port))
 }
 
-// present returns the addresses of the other living members.
-func (b *Bridge) present() (at map[string]bool, alone bool) {
+// liveAddresses returns the addresses of the other living members.
+func (b *Bridge) liveAddresses() (at map[string]bool, alone bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	at = make(map[string]bool, len(b.peers))
@@ -232,9 +231,9 @@ func (b *Bridge) present() (at map[string]bool, alone bool) {
 	return at, len(b.peers) == 0
 }
 
-// listen receives Serf's events. Serf holds locks meanwhile, so listen must not call it, and
+// handleEvents receives Serf's events. Serf holds locks meanwhile, so this must not call it, and
 // must be quick.
-func (b *Bridge) listen(events <-chan serf.Event, end <-chan struct{}) {
+func (b *Bridge) handleEvents(events <-chan serf.Event, end <-chan struct{}) {
 	for {
 		select {
 		case ev := <-events:

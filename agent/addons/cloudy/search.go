@@ -26,7 +26,7 @@ func (s *Standin) search(ctx context.Context, args []string) error {
 	}
 	_, addr, _ := s.address() // if it is unknown, our services are shown without an address
 	here := Here{Node: s.Node, Cloud: s.Settings.Cloud, MicroCloud: s.Settings.MicroCloud, Addr: addr}
-	list := match(entries, here, args[0], args[1])
+	list := filterEntries(entries, here, args[0], args[1])
 	for _, b := range s.Settings.Backends {
 		switch b {
 		case "memory":
@@ -39,7 +39,7 @@ func (s *Standin) search(ctx context.Context, args []string) error {
 			out := make([]searchResult, 0, len(list))
 			for _, f := range list {
 				if !f.entry.Local {
-					out = append(out, searchResult{safe(cmp.Or(f.entry.Node, s.Node), maxText), f.service})
+					out = append(out, searchResult{safeForCloudy(cmp.Or(f.entry.Node, s.Node), maxText), f.service})
 				}
 			}
 			fmt.Fprintf(s.Stdout, "%s\n", marshal(out))
@@ -52,12 +52,12 @@ func (s *Standin) search(ctx context.Context, args []string) error {
 	return err
 }
 
-// match returns the services of a type and a host; "" and "." match all. The host may be given
+// filterEntries returns the services of a type and a host; "" and "." match all. The host may be given
 // with or without its domain.
-func match(entries []Entry, here Here, kind, host string) []encoded {
+func filterEntries(entries []Entry, here Here, kind, host string) []encodedEntry {
 	entries = slices.Clone(entries)
-	sort.Slice(entries, func(i, j int) bool { return compare(entries[i], entries[j]) < 0 })
-	var list []encoded
+	sort.Slice(entries, func(i, j int) bool { return compareEntries(entries[i], entries[j]) < 0 })
+	var list []encodedEntry
 	for _, e := range entries {
 		s := toService(e, here)
 		name, _, _ := strings.Cut(s.Host, ".")
@@ -65,22 +65,22 @@ func match(entries []Entry, here Here, kind, host string) []encoded {
 			host != "" && host != "." && !strings.EqualFold(host, s.Host) && !strings.EqualFold(host, name) {
 			continue
 		}
-		list = append(list, encoded{e, s})
+		list = append(list, encodedEntry{e, s})
 	}
 	return list
 }
 
 // browseLine formats a service as Cloudy extracts it from the output of avahi-browse:
 // type;name;host;address;port;txt.
-func browseLine(o encoded) string {
-	name := clean(o.entry.Name, maxName)
-	return fmt.Sprintf(`_%s._tcp;%s;%s;%s;%s;"%s"`, o.Type, escape(name), o.Host, o.Addr, o.Port, o.TXT)
+func browseLine(o encodedEntry) string {
+	name := sanitizeForeign(o.entry.Name, maxName)
+	return fmt.Sprintf(`_%s._tcp;%s;%s;%s;%s;"%s"`, o.Type, escapeLikeAvahi(name), o.Host, o.Addr, o.Port, o.TXT)
 }
 
-// escape writes a name like avahi-browse: special bytes as a backslash and three decimal
+// escapeLikeAvahi writes a name like avahi-browse: special bytes as a backslash and three decimal
 // digits. Cloudy's page decodes only this form, so dots and backslashes are written this way,
 // too.
-func escape(name string) string {
+func escapeLikeAvahi(name string) string {
 	var b strings.Builder
 	for i := range len(name) {
 		c := name[i]

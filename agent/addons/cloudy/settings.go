@@ -43,24 +43,24 @@ type Ring struct {
 // values win. It reads them as lists of KEY=value and never executes them. Missing files are
 // fine.
 func ReadSettings(root string, getenv func(string) string) Settings {
-	r := reader{vars: map[string]string{}, root: root}
+	r := confReader{vars: map[string]string{}, root: root}
 	for _, k := range []string{"PUBLIC_IP", "SEARCH_ONLY"} {
 		if v := getenv(k); v != "" {
 			r.vars[k] = v
 		}
 	}
 	r.vars["PUBLIC_DEVICE"], r.vars["CLOUD_NAME"], r.vars["DEVICE_NAME"] = "", defaultCloud, defaultMicroCloud
-	if r.file("etc/getinconf-client.conf") {
+	if r.readFile("etc/getinconf-client.conf") {
 		r.vars["DEVICE_NAME"] = r.vars["NETWORK_NAME"]
 		if r.vars["GETINCONF_IGNORE"] != "1" {
 			r.vars["PUBLIC_DEVICE"] = r.vars["INTERNAL_DEV"]
 		}
 	}
-	if r.file("etc/cloudy/cloudy.conf") && r.vars["PRIMARYINTERFACE"] != "" {
+	if r.readFile("etc/cloudy/cloudy.conf") && r.vars["PRIMARYINTERFACE"] != "" {
 		r.vars["PUBLIC_DEVICE"] = r.vars["PRIMARYINTERFACE"]
 	}
 	r.vars["EXECUTE_IN"], r.vars["DATABASE"] = "memory", "none"
-	r.file("etc/avahi-ps.conf")
+	r.readFile("etc/avahi-ps.conf")
 	switch only := r.vars["SEARCH_ONLY"]; only {
 	case "":
 	case "avahi":
@@ -68,12 +68,12 @@ func ReadSettings(root string, getenv func(string) string) Settings {
 	default:
 		r.vars["EXECUTE_IN"], r.vars["DATABASE"] = "none", only
 	}
-	r.file("etc/avahi-ps-serf.conf")
+	r.readFile("etc/avahi-ps-serf.conf")
 	return r.settings()
 }
 
-func (r *reader) settings() Settings {
-	s := Settings{Cloud: shellSafe(r.vars["CLOUD_NAME"]), MicroCloud: shellSafe(r.vars["DEVICE_NAME"]), Device: r.device("PUBLIC_DEVICE")}
+func (r *confReader) settings() Settings {
+	s := Settings{Cloud: shellSafe(r.vars["CLOUD_NAME"]), MicroCloud: shellSafe(r.vars["DEVICE_NAME"]), Device: r.interfaceName("PUBLIC_DEVICE")}
 	s.Chosen = s.Device != ""
 	if !s.Chosen {
 		s.Device = defaultDevice
@@ -86,7 +86,7 @@ func (r *reader) settings() Settings {
 		if a, err := netip.ParseAddr(ip); err == nil && a.Is4() {
 			s.PublicIP = a
 		} else {
-			r.problem("PUBLIC_IP=%.40q is not an IPv4 address", ip)
+			r.noteProblem("PUBLIC_IP=%.40q is not an IPv4 address", ip)
 		}
 	}
 	for b := range strings.FieldsSeq(r.vars["EXECUTE_IN"] + " " + r.vars["DATABASE"]) {
@@ -94,23 +94,23 @@ func (r *reader) settings() Settings {
 			s.Backends = append(s.Backends, b)
 		}
 	}
-	s.Ring = Ring{Port: DefaultPort, Interface: r.device("SERF_INTERFACE"), Advertise: r.vars["ADVERTISE_IP"]}
+	s.Ring = Ring{Port: DefaultPort, Interface: r.interfaceName("SERF_INTERFACE"), Advertise: r.vars["ADVERTISE_IP"]}
 	if p := r.vars["SERF_BIND"]; p != "" {
 		if n, err := strconv.Atoi(p); err == nil && n > 0 && n < 65536 {
 			s.Ring.Port = n
 		} else {
-			r.problem("SERF_BIND=%.40q is not a port", p)
+			r.noteProblem("SERF_BIND=%.40q is not a port", p)
 		}
 	}
 	for a := range strings.FieldsSeq(r.vars["SERF_JOIN"]) {
 		if full, err := withPort(a); err == nil {
 			s.Ring.Join = append(s.Ring.Join, full)
 		} else {
-			r.problem("SERF_JOIN=%.40q: %v", a, err)
+			r.noteProblem("SERF_JOIN=%.40q: %v", a, err)
 		}
 	}
 	if a := s.Ring.Advertise; a != "" && !isIP(a) {
-		r.problem("ADVERTISE_IP=%.40q is not an IP address", a)
+		r.noteProblem("ADVERTISE_IP=%.40q is not an IP address", a)
 		s.Ring.Advertise = ""
 	}
 	s.Problems = r.problems
@@ -125,29 +125,29 @@ func shellSafe(text string) string {
 			return c
 		}
 		return -1
-	}, safe(text, wireText))
+	}, safeForCloudy(text, wireText))
 }
 
-// reader collects the variables of several files.
-type reader struct {
+// confReader collects the variables of several files.
+type confReader struct {
 	root     string
 	vars     map[string]string
 	problems []string
 }
 
-// problem records a problem, up to a number that a person can read.
-func (r *reader) problem(format string, args ...any) {
+// noteProblem records a problem, up to a number that a person can read.
+func (r *confReader) noteProblem(format string, args ...any) {
 	if len(r.problems) < 20 {
 		r.problems = append(r.problems, fmt.Sprintf(format, args...))
 	}
 }
 
-// device returns a variable that names an interface. Cloudy's page uses it in a path on a
+// interfaceName returns a variable that names an interface. Cloudy's page uses it in a path on a
 // command line.
-func (r *reader) device(key string) string {
+func (r *confReader) interfaceName(key string) string {
 	v := r.vars[key]
 	if v != shellSafe(v) || len(v) > 15 || v == "." || v == ".." {
-		r.problem("%.40q is not the name of an interface", v)
+		r.noteProblem("%.40q is not the name of an interface", v)
 		return ""
 	}
 	return v
@@ -156,15 +156,15 @@ func (r *reader) device(key string) string {
 // maxConf limits the size of a configuration file, in bytes.
 const maxConf = 64 << 10
 
-// file reads a file, and reports whether it succeeded.
-func (r *reader) file(path string) bool {
+// readFile reads a file, and reports whether it succeeded.
+func (r *confReader) readFile(path string) bool {
 	path = filepath.Join("/", r.root, path)
 	text, err := durable.ReadBounded(path, maxConf)
 	if os.IsNotExist(err) {
 		return false
 	}
 	if err != nil {
-		r.problem("%v", err)
+		r.noteProblem("%v", err)
 		return false
 	}
 	r.parse(path, string(text))

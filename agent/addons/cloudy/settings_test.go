@@ -131,7 +131,7 @@ func TestShellWords(t *testing.T) {
 		`A =b`:              "map[]",
 		``:                  "map[]",
 	} {
-		r := reader{vars: map[string]string{}}
+		r := confReader{vars: map[string]string{}}
 		if r.parse("f", line); fmt.Sprint(r.vars) != want {
 			t.Errorf("%s: %v, want %s", line, r.vars, want)
 		}
@@ -143,7 +143,7 @@ func FuzzSettings(f *testing.F) {
 	f.Add("PRIMARYINTERFACE=\"wlan0\"\nPUBLIC_IP=10.1.2.3\nDEVICE_NAME='x y' # c\nexport A=b;C=\"d\\\"e\"")
 	f.Add("CLOUD_NAME=`x`\nDATABASE=\"a b\nSERF_JOIN='[::1]:5' SERF_BIND=1")
 	f.Fuzz(func(t *testing.T, text string) {
-		r := reader{vars: map[string]string{}}
+		r := confReader{vars: map[string]string{}}
 		r.parse("f", text)
 		s := r.settings()
 		for _, word := range []string{s.Device, s.Cloud, s.MicroCloud} {

@@ -8,13 +8,13 @@ import (
 // parse reads lines of KEY=value like a shell: quotes, backslashes, comments, several on a
 // line, `export`. What a shell would execute is reported as a problem, and the variable keeps
 // its value.
-func (r *reader) parse(path, text string) {
+func (r *confReader) parse(path, text string) {
 	for i, line := range strings.Split(text, "\n") {
 		rest := strings.TrimSpace(line)
 		for rest != "" && rest[0] != '#' {
 			word, after, err := shellWord(rest)
 			if err != nil {
-				r.problem("%s:%d: %v; the line is skipped from there", path, i+1, err)
+				r.noteProblem("%s:%d: %v; the line is skipped from there", path, i+1, err)
 				break
 			}
 			rest = strings.TrimLeft(after, " \t\r;")
@@ -22,8 +22,8 @@ func (r *reader) parse(path, text string) {
 				continue
 			}
 			key, value, ok := strings.Cut(word, "=")
-			if !ok || !variable(key) {
-				r.problem("%s:%d: %.40q is not KEY=value", path, i+1, word)
+			if !ok || !isVariableName(key) {
+				r.noteProblem("%s:%d: %.40q is not KEY=value", path, i+1, word)
 				break // the rest are arguments of a command
 			}
 			r.vars[key] = value
@@ -31,7 +31,7 @@ func (r *reader) parse(path, text string) {
 	}
 }
 
-func variable(key string) bool {
+func isVariableName(key string) bool {
 	for i, c := range key {
 		if !(c == '_' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || i > 0 && c >= '0' && c <= '9') {
 			return false

@@ -76,10 +76,10 @@ func (s *Standin) publish(ctx context.Context, args []string) error {
 	}
 	e, err := parseEntry(args)
 	if err == nil {
-		err = rootHint(s.Store.Publish(ctx, e))
+		err = withRootHint(s.Store.Publish(ctx, e))
 	}
 	if err != nil {
-		return fmt.Errorf("publish %s %s: %w", clean(args[1], maxText), clean(args[2], maxText), err)
+		return fmt.Errorf("publish %s %s: %w", sanitizeForeign(args[1], maxText), sanitizeForeign(args[2], maxText), err)
 	}
 	fmt.Fprintf(s.Stdout, "published %s, %s on port %d\n", e.Name, bareType(e.Type), e.Port)
 	return nil
@@ -87,7 +87,7 @@ func (s *Standin) publish(ctx context.Context, args []string) error {
 
 // parseEntry reads the arguments DESCRIPTION TYPE PORT [TXT].
 func parseEntry(args []string) (Entry, error) {
-	description := clean(args[0], maxText)
+	description := sanitizeForeign(args[0], maxText)
 	e := Entry{Name: strings.TrimSpace(sanitize.Cut(description, maxName)), Type: "_" + typeName(args[1]) + "._tcp"}
 	if description != e.Name {
 		e.Description = description
@@ -99,7 +99,7 @@ func parseEntry(args []string) (Entry, error) {
 		return e, errors.New("a type has 1 to 15 letters, digits and hyphens")
 	}
 	var err error
-	if e.Port, err = port(args[2]); err != nil {
+	if e.Port, err = parsePort(args[2]); err != nil {
 		return e, err
 	}
 	if len(args) < 4 {
@@ -125,7 +125,7 @@ func typeName(t string) string {
 	return strings.Trim(strings.ReplaceAll(bareType(t), "_", "-"), "-")
 }
 
-func port(text string) (int, error) {
+func parsePort(text string) (int, error) {
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 || n > 65535 {
 		return 0, fmt.Errorf("port %.20q: 1 to 65535 is allowed", text)
@@ -133,8 +133,7 @@ func port(text string) (int, error) {
 	return n, nil
 }
 
-// rootHint adds advice to an error about missing rights.
-func rootHint(err error) error {
+func withRootHint(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%w; run it with sudo", err)
 	}
@@ -148,13 +147,13 @@ func (s *Standin) unpublish(ctx context.Context, args []string) error {
 	n := 0
 	if len(args) > 1 && args[1] != "" {
 		var err error
-		if n, err = port(args[1]); err != nil {
+		if n, err = parsePort(args[1]); err != nil {
 			return fmt.Errorf("unpublish %s: %w", typeName(args[0]), err)
 		}
 	}
 	gone, err := s.Store.Unpublish(ctx, typeName(args[0]), n)
 	if err != nil {
-		return fmt.Errorf("unpublish %s: %w", typeName(args[0]), rootHint(err))
+		return fmt.Errorf("unpublish %s: %w", typeName(args[0]), withRootHint(err))
 	}
 	fmt.Fprintf(s.Stdout, "unpublished %d\n", gone)
 	return nil

@@ -284,7 +284,7 @@ func TestHostAddress(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	if d, a, err := HostAddress(""); err == nil {
-		if e, b, err := HostAddress(d); err != nil || e != d || !b.IsValid() || !reachable(a) {
+		if e, b, err := HostAddress(d); err != nil || e != d || !b.IsValid() || !isReachable(a) {
 			t.Errorf("%s has %s by the default route, %s by itself, %v", d, a, b, err)
 		}
 	}

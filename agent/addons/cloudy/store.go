@@ -76,7 +76,7 @@ func (s FileStore) Publish(_ context.Context, e Entry) error {
 	if before, err := durable.ReadBounded(path, maxFile); err == nil && bytes.Equal(before, text) {
 		return nil
 	}
-	names, err := s.names()
+	names, err := s.fileNames()
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (s FileStore) Publish(_ context.Context, e Entry) error {
 }
 
 func (s FileStore) Unpublish(_ context.Context, kind string, port int) (n int, err error) {
-	names, err := s.names()
+	names, err := s.fileNames()
 	if err != nil {
 		return 0, err
 	}
@@ -110,7 +110,7 @@ func (s FileStore) Unpublish(_ context.Context, kind string, port int) (n int, e
 
 // Entries implements Lister. It returns the readable services even if some files have errors.
 func (s FileStore) Entries(context.Context) ([]Entry, error) {
-	names, err := s.names()
+	names, err := s.fileNames()
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func (s FileStore) Entries(context.Context) ([]Entry, error) {
 			faults = append(faults, err)
 			continue
 		}
-		e := Entry{Name: clean(f.Name, maxName), Type: dnsType(f.Type), Description: clean(f.Description, maxText), Port: f.Port, TXT: f.TXT, Origin: "file"}
+		e := Entry{Name: sanitizeForeign(f.Name, maxName), Type: dnsType(f.Type), Description: sanitizeForeign(f.Description, maxText), Port: f.Port, TXT: f.TXT, Origin: "file"}
 		if st, err := os.Stat(path); err == nil {
 			e.Since = st.ModTime()
 		}
@@ -144,8 +144,8 @@ func (s FileStore) Entries(context.Context) ([]Entry, error) {
 	return list, errors.Join(faults...)
 }
 
-// names returns the sorted names of our files; none if the directory does not exist.
-func (s FileStore) names() ([]string, error) {
+// fileNames returns the sorted names of our files; none if the directory does not exist.
+func (s FileStore) fileNames() ([]string, error) {
 	all, err := os.ReadDir(s.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err

@@ -8,42 +8,42 @@ import (
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
-// safe removes what Cloudy's programs cannot handle, and limits the text to max bytes. White
+// safeForCloudy removes what Cloudy's programs cannot handle, and limits the text to max bytes. White
 // space would cut the list on every node, an apostrophe becomes a quotation mark, backslashes
 // and quotation marks break the JSON, and angle brackets and ampersands reach browsers
 // unescaped.
-func safe(text string, max int) string {
+func safeForCloudy(text string, max int) string {
 	return sanitize.Cut(strings.Map(func(r rune) rune {
 		switch {
 		case unicode.IsSpace(r) || unicode.In(r, unicode.Z):
 			return '_'
 		case r == '&':
 			return '+'
-		case strings.ContainsRune("\"'`<>\\", r) || invisible(r):
+		case strings.ContainsRune("\"'`<>\\", r) || isInvisible(r):
 			return -1
 		}
 		return r
 	}, text), max)
 }
 
-// clean makes text from the network harmless but keeps it readable. It removes what controls
+// sanitizeForeign makes text from the network harmless but keeps it readable. It removes what controls
 // terminals or the direction of writing, and angle brackets, in case a program shows the text
 // unescaped.
-func clean(text string, max int) string {
+func sanitizeForeign(text string, max int) string {
 	return sanitize.Cut(strings.TrimSpace(strings.Map(func(r rune) rune {
 		switch {
 		case r == '\t' || r == '\n' || r == '\r':
 			return ' '
-		case r == '<' || r == '>' || invisible(r):
+		case r == '<' || r == '>' || isInvisible(r):
 			return -1
 		}
 		return r
 	}, text)), max)
 }
 
-// invisible reports whether a character has an effect without being seen: control, format and
+// isInvisible reports whether a character has an effect without being seen: control, format and
 // private characters, line separators, and invalid UTF-8.
-func invisible(r rune) bool {
+func isInvisible(r rune) bool {
 	return r == utf8.RuneError || unicode.IsControl(r) || unicode.In(r, unicode.Cf, unicode.Co, unicode.Cs, unicode.Zl, unicode.Zp)
 }
 
@@ -52,7 +52,7 @@ func invisible(r rune) bool {
 func joinTXT(pairs []string, max int) string {
 	var b strings.Builder
 	for _, p := range pairs {
-		if p = safe(p, len(p)); p == "" || b.Len()+1+len(p) > max {
+		if p = safeForCloudy(p, len(p)); p == "" || b.Len()+1+len(p) > max {
 			continue // part of a value would be wrong
 		}
 		if b.Len() > 0 {
@@ -67,7 +67,7 @@ func joinTXT(pairs []string, max int) string {
 func splitTXT(text string) []string {
 	var pairs []string
 	for p := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ' ' || r == '&' }) {
-		if p = clean(p, 255); p != "" && p[0] != '=' {
+		if p = sanitizeForeign(p, 255); p != "" && p[0] != '=' {
 			pairs = append(pairs, p)
 		}
 	}

@@ -19,7 +19,7 @@ const (
 
 // Compress returns in as a bzip2 file.
 func Compress(in []byte) []byte {
-	w := &bits{out: make([]byte, 0, 64+len(in)/3)}
+	w := &bitWriter{out: make([]byte, 0, 64+len(in)/3)}
 	w.write('B', 8)
 	w.write('Z', 8)
 	w.write('h', 8)
@@ -29,7 +29,7 @@ func Compress(in []byte) []byte {
 		n := min(len(in), maxBlock)
 		crc := checksum(in[:n])
 		sum = (sum<<1 | sum>>31) ^ crc
-		block(w, in[:n], crc)
+		writeBlock(w, in[:n], crc)
 		in = in[n:]
 	}
 	w.write(endMagic, 48)
@@ -37,8 +37,8 @@ func Compress(in []byte) []byte {
 	return w.close()
 }
 
-func block(w *bits, in []byte, crc uint32) {
-	last, origin := transform(runs(in))
+func writeBlock(w *bitWriter, in []byte, crc uint32) {
+	last, origin := burrowsWheeler(runLengthEncode(in))
 	syms, used := moveToFront(last)
 	w.write(blockMagic, 48)
 	w.write(uint64(crc), 32)
@@ -51,7 +51,7 @@ func block(w *bits, in []byte, crc uint32) {
 
 // writeUsed writes which bytes occur: 16 bits for the ranges of 16 values that have some, then
 // 16 bits for each of these ranges.
-func writeUsed(w *bits, used *[256]bool) {
+func writeUsed(w *bitWriter, used *[256]bool) {
 	var some uint64
 	var each [16]uint64
 	for b, yes := range used {
@@ -68,15 +68,15 @@ func writeUsed(w *bits, used *[256]bool) {
 	}
 }
 
-// bits collects bits, the most significant first.
-type bits struct {
+// bitWriter collects bits, the most significant first.
+type bitWriter struct {
 	out []byte
 	acc uint64 // its lowest n bits are not in out yet, n < 8
 	n   uint
 }
 
 // write appends the lowest n bits of v; n is at most 48.
-func (w *bits) write(v uint64, n uint) {
+func (w *bitWriter) write(v uint64, n uint) {
 	w.acc = w.acc<<n | v
 	for w.n += n; w.n >= 8; {
 		w.n -= 8
@@ -85,7 +85,7 @@ func (w *bits) write(v uint64, n uint) {
 	w.acc &= 1<<w.n - 1
 }
 
-func (w *bits) close() []byte {
+func (w *bitWriter) close() []byte {
 	if w.n > 0 {
 		w.write(0, 8-w.n)
 	}

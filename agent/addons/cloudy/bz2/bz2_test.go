@@ -91,7 +91,7 @@ func TestCodesAreLimited(t *testing.T) {
 		counts[i] = a
 	}
 	sum := 0
-	for _, l := range huffman(counts) {
+	for _, l := range huffmanLengths(counts) {
 		if l < 1 || l > maxLength {
 			t.Fatalf("a code of %d bits", l)
 		}

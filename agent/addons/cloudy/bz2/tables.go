@@ -31,10 +31,10 @@ func chooseTables(syms []uint16) tables {
 		for _, weight := range []int{1, 3, 8} {
 			t := tables{lengths: firstLengths(groups, n, k), chosen: make([]uint8, len(groups))}
 			for range rounds {
-				t.choose(groups)
-				t.improve(groups, n, weight)
-				t.choose(groups)
-				if t.size = t.bits(groups); best.size == 0 || t.size < best.size {
+				t.assignGroups(groups)
+				t.optimizeLengths(groups, n, weight)
+				t.assignGroups(groups)
+				if t.size = t.sizeInBits(groups); best.size == 0 || t.size < best.size {
 					best = tables{slices.Clone(t.lengths), slices.Clone(t.chosen), t.size}
 				}
 			}
@@ -78,8 +78,8 @@ func firstLengths(groups [][]int, n, k int) [][]uint8 {
 	return lengths
 }
 
-// choose assigns to each group the table that makes it shortest.
-func (t *tables) choose(groups [][]int) {
+// assignGroups assigns to each group the table that makes it shortest.
+func (t *tables) assignGroups(groups [][]int) {
 	for i, g := range groups {
 		least := 0
 		for k, lengths := range t.lengths {
@@ -98,10 +98,10 @@ func dataBits(count []int, lengths []uint8) (n int) {
 	return n
 }
 
-// improve optimises each table for its groups. Every symbol needs a code, even if it does not
+// optimizeLengths optimises each table for its groups. Every symbol needs a code, even if it does not
 // occur. A smaller weight makes the codes of such symbols shorter, which can make the table
 // itself shorter.
-func (t *tables) improve(groups [][]int, n, weight int) {
+func (t *tables) optimizeLengths(groups [][]int, n, weight int) {
 	for k := range t.lengths {
 		count := make([]int, n)
 		for i, g := range groups {
@@ -115,12 +115,12 @@ func (t *tables) improve(groups [][]int, n, weight int) {
 		for s := range count {
 			count[s] = max(count[s], 1)
 		}
-		t.lengths[k] = huffman(count)
+		t.lengths[k] = huffmanLengths(count)
 	}
 }
 
-// bits returns the size of everything after the list of used bytes.
-func (t *tables) bits(groups [][]int) int {
+// sizeInBits returns the size of everything after the list of used bytes.
+func (t *tables) sizeInBits(groups [][]int) int {
 	n := 3 + 15
 	for _, at := range selectors(t.chosen) {
 		n += int(at) + 1
@@ -151,7 +151,7 @@ func selectors(chosen []uint8) []uint8 {
 	return out
 }
 
-func (t *tables) write(w *bits, syms []uint16) {
+func (t *tables) write(w *bitWriter, syms []uint16) {
 	w.write(uint64(len(t.lengths)), 3)
 	w.write(uint64(len(t.chosen)), 15)
 	for _, at := range selectors(t.chosen) {
@@ -170,7 +170,7 @@ func (t *tables) write(w *bits, syms []uint16) {
 			}
 			w.write(0, 1)
 		}
-		codes[k] = canonical(lengths)
+		codes[k] = canonicalCodes(lengths)
 	}
 	for i, s := range syms {
 		k := t.chosen[i/groupSize]
@@ -178,9 +178,9 @@ func (t *tables) write(w *bits, syms []uint16) {
 	}
 }
 
-// canonical assigns codes of the given lengths: shorter codes first, then in the order of the
+// canonicalCodes assigns codes of the given lengths: shorter codes first, then in the order of the
 // symbols.
-func canonical(lengths []uint8) []uint32 {
+func canonicalCodes(lengths []uint8) []uint32 {
 	codes := make([]uint32, len(lengths))
 	code := uint32(0)
 	for l := uint8(1); l <= maxLength; l++ {
@@ -195,10 +195,10 @@ func canonical(lengths []uint8) []uint32 {
 	return codes
 }
 
-// huffman returns the optimal code lengths for symbols with the given counts. If a code would
+// huffmanLengths returns the optimal code lengths for symbols with the given counts. If a code would
 // be longer than maxLength, it makes the counts more equal and tries again. There are always at
 // least two symbols: a run or position, and the end.
-func huffman(count []int) []uint8 {
+func huffmanLengths(count []int) []uint8 {
 	lengths := make([]uint8, len(count))
 	count = slices.Clone(count)
 	for {

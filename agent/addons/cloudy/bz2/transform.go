@@ -2,9 +2,9 @@ package bz2
 
 import "slices"
 
-// runs does the first run-length encoding: after four equal bytes it writes how many more
+// runLengthEncode does the first run-length encoding: after four equal bytes it writes how many more
 // follow, up to 251.
-func runs(in []byte) []byte {
+func runLengthEncode(in []byte) []byte {
 	out := make([]byte, 0, len(in)+len(in)/4)
 	for i := 0; i < len(in); {
 		n := 1
@@ -22,10 +22,10 @@ func runs(in []byte) []byte {
 	return out
 }
 
-// transform is the Burrows-Wheeler transform. It returns the last column of all sorted
+// burrowsWheeler is the Burrows-Wheeler transform. It returns the last column of all sorted
 // rotations of in, and the row that contains in itself. It doubles the compared length until
 // all ranks differ, so the time is n·log²n at worst, whatever the input.
-func transform(in []byte) (last []byte, origin int) {
+func burrowsWheeler(in []byte) (last []byte, origin int) {
 	n := len(in)
 	order, rank, next := make([]int, n), make([]int, n), make([]int, n)
 	for i, b := range in {

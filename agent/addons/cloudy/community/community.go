@@ -63,7 +63,7 @@ func (l *Link) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		addr, err := l.cloudyAddress()
 		if err == nil {
-			err = l.bridgeFrom(ctx, addr)
+			err = l.runBridge(ctx, addr)
 		}
 		l.cluster.SetTag(cluster.TagCloudy, "")
 		if err != nil {
@@ -87,8 +87,8 @@ func (l *Link) cloudyAddress() (netip.Addr, error) {
 	return *l.cluster.Addr.Load(), nil
 }
 
-// bridgeFrom takes part from one address until ctx ends or this host's address changes.
-func (l *Link) bridgeFrom(ctx context.Context, addr netip.Addr) error {
+// runBridge takes part from one address until ctx ends or this host's address changes.
+func (l *Link) runBridge(ctx context.Context, addr netip.Addr) error {
 	c := l.cluster.Config.Cloudy
 	at := netip.AddrPortFrom(addr, uint16(c.Port))
 	bind := "0.0.0.0"
@@ -99,7 +99,7 @@ func (l *Link) bridgeFrom(ctx context.Context, addr netip.Addr) error {
 	b, err := cloudy.NewBridge(cloudy.BridgeConfig{
 		Node: cloudy.NodeName(l.node, at), BindAddr: bind, Port: c.Port, AdvertiseAddr: addr.String(), Join: c.Join,
 		Here: cloudy.Here{Node: l.node, Cloud: settings.Cloud, MicroCloud: cmp.Or(c.MicroCloud, l.cluster.Identity.Cluster()), Addr: addr},
-		Ours: l.ourBridge, Transport: l.gossipOn, Log: l.log,
+		Ours: l.isOwnAgent, Transport: l.gossipOn, Log: l.log,
 		Bound: func(t memberlist.NodeAwareTransport) memberlist.NodeAwareTransport {
 			return gossip.Bound(t, ringStreams, ringStreamsPerIP)
 		},
@@ -134,9 +134,9 @@ func (l *Link) bridgeFrom(ctx context.Context, addr netip.Addr) error {
 	}
 }
 
-// ourBridge reports whether a member of the ring is an agent of this cluster, whose services are in the
+// isOwnAgent reports whether a member of the ring is an agent of this cluster, whose services are in the
 // catalog anyway.
-func (l *Link) ourBridge(ring string) bool {
+func (l *Link) isOwnAgent(ring string) bool {
 	if !strings.HasPrefix(ring, "relevo-") {
 		return false
 	}
@@ -186,7 +186,7 @@ func mayPublish(e catalog.Entry, p config.Publish) bool {
 // fromCommunity makes catalog entries of what others publish in the ring. It leaves out members of this
 // cluster, which may be seen in the ring before gossip tells that they are members.
 func (l *Link) fromCommunity(list []cloudy.Entry) []catalog.Entry {
-	list = slices.DeleteFunc(list, func(e cloudy.Entry) bool { return l.ourBridge(e.Node) })
+	list = slices.DeleteFunc(list, func(e cloudy.Entry) bool { return l.isOwnAgent(e.Node) })
 	var out []catalog.Entry
 	used := map[string]int{}
 	for _, e := range list[:min(len(list), maxForeign)] {
