@@ -14,11 +14,12 @@ import (
 const (
 	seeStatus = "look at `relevo status`"
 
-	maxText    = 3000 // bytes before the footer: ntfy and Telegram take 4096
-	briefWords = 50   // Only so far does a message have reasons, and advice for further causes.
-	maxAlerts  = 64
-	maxEffects = 12       // among the alerts, for each cause: those of a hundred services must leave room for the next one
-	maxJSON    = 24 << 10 // of the problems in one notification
+	maxText        = 3000 // bytes before the footer: ntfy and Telegram take 4096
+	maxAdviceWords = 40
+	briefWords     = 50 // Only so far does a message have reasons, and advice for further causes.
+	maxAlerts      = 64
+	maxEffects     = 12       // among the alerts, for each cause: those of a hundred services must leave room for the next one
+	maxJSON        = 24 << 10 // of the problems in one notification
 )
 
 var (
@@ -172,8 +173,9 @@ func andMore(count int) string {
 	return fmt.Sprintf(" (and %d more)", count)
 }
 
-func (d draft) mentions(e Entry) bool {
-	return d.lead != nil && d.lead.key == e.Key || slices.ContainsFunc(d.rest, func(c change) bool { return c.key == e.Key })
+// needsNoReminder reports whether the message tells of an open cause, or that may be over at the moment.
+func (d draft) needsNoReminder(e Entry) bool {
+	return e.Flapping || d.lead != nil && d.lead.key == e.Key || slices.ContainsFunc(d.rest, func(c change) bool { return c.key == e.Key })
 }
 
 // lines returns what follows the title. Each cause is named, so that no later message ends a problem which the owner has
@@ -192,6 +194,9 @@ func (d draft) lines(o Observation, open []Entry) (lines []string) {
 		lines = append(lines, "If the missing hosts cannot be brought back, "+sanitize.Line(s.Rescue.Node, 64)+" can go on without them: "+page)
 	}
 	if d.lead != nil {
+		if d.lead.state == api.AlertFlapping {
+			lines = append(lines, fmt.Sprintf("It comes and goes: the next message follows after %.0f stable minutes.", calmTime.Minutes()))
+		}
 		addIfBrief("Why: ", d.lead.ownerProblem(s).Why)
 		if p := sanitized(d.lead.problems[0]); p.Code == api.CodeWorkloadsDown && !strings.Contains(p.What, p.Values.Name) {
 			lines = append(lines, "Services: "+p.Values.Name)
@@ -212,15 +217,12 @@ func (d draft) lines(o Observation, open []Entry) (lines []string) {
 		}
 	}
 	lines = append(lines, failoverFacts(d.failovers, d.titled, s)...)
-	if still := slices.DeleteFunc(slices.Clone(open), d.mentions); d.isGoodNews && len(still) > 0 {
+	if still := slices.DeleteFunc(slices.Clone(open), d.needsNoReminder); d.isGoodNews && len(still) > 0 {
 		c := change{key: still[0].Key, state: api.AlertBegan, problems: []api.Problem{still[0].Problem}, members: o.Members}
 		lines = append(lines, "Still: "+c.summary(s)+andMore(len(still)-1))
 	}
 	if d.lead != nil && (incidentHost(d.lead.key) != "" || len(d.failovers) > 0) && o.knowsWorkloads() && s.Workloads.Total > 0 {
 		lines = append(lines, "Now "+runningText(s.Workloads)+".")
-	}
-	if d.lead != nil && d.lead.state == api.AlertFlapping {
-		lines = append(lines, fmt.Sprintf("It comes and goes: the next message follows after %.0f stable minutes.", calmTime.Minutes()))
 	}
 	return lines
 }

@@ -73,7 +73,7 @@ func beforeJargon(text string) string {
 	return text
 }
 
-// rewordForOwner rewords a problem for a reader who is at no host. Last resorts are left to the status.
+// rewordForOwner rewords a problem for a reader who is at no host. Last resorts and long procedures are left to the status.
 func rewordForOwner(p api.Problem, s api.Status) api.Problem {
 	p = sanitized(p)
 	name := hostMeant(p, s.Node)
@@ -99,6 +99,13 @@ func rewordForOwner(p api.Problem, s api.Status) api.Problem {
 	}
 	if isOneOf(p, api.CodeNoQuorum, api.CodeDiskFailed) && p.Case != api.CaseFirewall {
 		p.Do, _, _ = strings.Cut(p.Do, ". ")
+	}
+	if len(strings.Fields(p.Do)) > maxAdviceWords {
+		first, _, _ := strings.Cut(p.Do, ". Also: ")
+		p.Do = seeStatus
+		if p.LeadsIncident() { // Its first advice is that of most services.
+			p.Do = first
+		}
 	}
 	if isIsolation(p) || p.Code == api.CodeBoardLost || indexOfJargon(p.Why) >= 0 {
 		p.Why = ""
