@@ -301,3 +301,12 @@ func contradictions(s api.Status) (out []string) {
 	}
 	return out
 }
+
+func TestCountdownHasItsSeconds(t *testing.T) {
+	var in observations
+	in.answers = map[string]Summary{"": {Forecast: &mastership.Forecast{Verdicts: []lease.Verdict{{Node: "n2", Reason: lease.ReasonAwaitsNewer, Countdown: 7 * time.Second}}}}}
+	got := in.explainSilentMaster(problemList{{Code: api.CodeMasterSilent, Values: about{Node: "n1"}}}, api.Status{Quorum: api.Quorum{Voters: 3}})
+	if want := (about{Node: "n1", Other: "n2", Name: "7", Seconds: 7}); got[0].Values != want {
+		t.Errorf("%+v", got)
+	}
+}
