@@ -50,11 +50,11 @@ func TestUnusedFeaturesSleep(t *testing.T) {
 		}{
 			{map[string]int64{"balance": 0}, reload(func(c *config.Config) { c.Kubernetes.LoadBalancer = true })},
 			{map[string]int64{"writeConditions": 0}, reload(func(c *config.Config) { c.Kubernetes.Conditions = true })},
-			{map[string]int64{"keepImports": 0}, reload(func(c *config.Config) { c.Domains.Import = "default" })},
+			{map[string]int64{"syncImports": 0}, reload(func(c *config.Config) { c.Domains.Import = "default" })},
 			{map[string]int64{"followKubernetes": 0}, reload(func(c *config.Config) { c.Kubernetes.API.URL = "https://10.0.0.100:6443" })},
 			// Gossip tells followMembers of each round of joining, and a lone host has one in ten seconds.
-			{map[string]int64{"keepBook": 0, "callDomains": 0, "keepView": 0, "followMembers": 45}, func() { inviteDomain(h, "") }},
-			{map[string]int64{"persist": 0, "pollStatus": 0, "coordinate": 90}, func() {
+			{map[string]int64{"saveBookOnChange": 0, "callDomains": 0, "refreshViewOnChange": 0, "followMembers": 45}, func() { inviteDomain(h, "") }},
+			{map[string]int64{"saveOnChange": 0, "pollStatus": 0, "runElection": 90}, func() {
 				h.MustOrder(api.Order{Verb: api.VerbNotifyAdd, Notify: &api.NotifySpec{URL: "http://10.0.0.200/"}})
 			}},
 		} {

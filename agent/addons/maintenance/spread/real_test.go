@@ -61,7 +61,7 @@ func TestReal(t *testing.T) {
 			ok(t, client.Get(ctx, servicesPath+"/"+w.service, &s))
 			spec := w.live.Spec.Template.Spec
 			got = append(got, []any{w.live.Spec.Replicas, len(spec.NodeSelector), len(spec.TopologySpreadConstraints), s.Spec.TrafficDistribution == preferSameNode})
-			if w.patch(w.spreadTo()) != nil || s.patch(w.spreadTo() > 0) != nil {
+			if w.patch(w.spreadReplicas()) != nil || s.patch(w.spreadReplicas() > 0) != nil {
 				t.Errorf("%s would be written again", w.title)
 			}
 		}
@@ -97,7 +97,7 @@ func TestReal(t *testing.T) {
 	state, err := Read(ctx, client)
 	ok(t, err)
 	for _, w := range state.workloads {
-		if w.spreadTo() != 0 || len(w.live.Spec.Template.Spec.NodeSelector) != 0 {
+		if w.spreadReplicas() != 0 || len(w.live.Spec.Template.Spec.NodeSelector) != 0 {
 			t.Errorf("%s is still tied: %+v", w.title, w.live)
 		}
 	}
