@@ -33,7 +33,6 @@ func (k *Keeper) sourceHosts(ctx context.Context, _ url.Values) ([]string, error
 	return nodes, err
 }
 
-// checkFitForBackup returns why this host's data must not go into a backup now.
 func (k *Keeper) checkFitForBackup() error {
 	pos, phase := k.Host.Follower.Position(), k.Cluster.Phase()
 	switch {
@@ -49,7 +48,6 @@ func (k *Keeper) checkFitForBackup() error {
 	return nil
 }
 
-// streamArchive sends a bare archive.
 func (k *Keeper) streamArchive(ctx context.Context, q url.Values, _ io.Reader) (func(io.Writer) error, error) {
 	if err := k.checkFitForBackup(); err != nil {
 		return nil, err

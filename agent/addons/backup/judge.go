@@ -78,7 +78,6 @@ func (r record) writerStatus(node string, conf config.Backup, now time.Time) api
 	return w
 }
 
-// omittedServices names the services that the last incomplete backup lacks.
 func (r record) omittedServices() string {
 	for _, b := range r.Backups {
 		if len(b.WithoutData) > 0 {

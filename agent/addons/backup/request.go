@@ -42,7 +42,6 @@ func (k *Keeper) handleBackupRequest(_ context.Context, from string, o api.Order
 	return d, err
 }
 
-// acceptRequest accepts a request, which the next run of the job answers.
 func (k *Keeper) acceptRequest(applications bool) (api.Done, error) {
 	folder := k.Cluster.Live.Load().Backup.Folder
 	if folder == "" {

@@ -55,7 +55,6 @@ func (k *Keeper) restore(ctx context.Context, q url.Values, _ io.Reader) (func(i
 	}, nil
 }
 
-// promoteOnBackup has this host promoted on a backup, and waits for the outcome.
 func (k *Keeper) promoteOnBackup(ctx context.Context, on *host.Stage, by string, tell func(api.Progress)) error {
 	state, master := k.Cluster.Quorum.State(), k.holdsTerm()
 	floor, err := k.highestSeenRevision(ctx, state, master)

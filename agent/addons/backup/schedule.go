@@ -16,7 +16,6 @@ import (
 // minInterval separates two attempts. It is below an hour, so that hourly backups keep their time.
 const minInterval = 59 * time.Minute
 
-// runSchedule runs the job when a backup is due or asked for, until ctx ends.
 func (k *Keeper) runSchedule(ctx context.Context) {
 	schedule.Loop{Config: &k.Cluster.Live, Now: k.Cluster.Now, Started: k.Cluster.Started, Trigger: k.backupRequested,
 		Next: func(c *config.Config, now time.Time) time.Time {

@@ -70,7 +70,6 @@ func (k *Keeper) updateExpectation(change func(*storedExpectation)) {
 	}
 }
 
-// saveExpectation writes the memory if it has changed.
 func (k *Keeper) saveExpectation() error {
 	k.expectations.saving.Lock()
 	defer k.expectations.saving.Unlock()

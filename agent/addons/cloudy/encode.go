@@ -146,7 +146,6 @@ func toService(e Entry, here Here) service {
 	return s
 }
 
-// whyUnlistable returns why a service cannot be in the list; "" if it can.
 func (s service) whyUnlistable() string {
 	port, _ := strconv.Atoi(s.Port)
 	switch {

@@ -100,7 +100,6 @@ func (b *Bridge) updateMembers(what serf.EventType, members []serf.Member) {
 	wait.Wake(b.changes) // the number of members may have changed
 }
 
-// decodeLoop unpacks changed lists until ctx ends, with a pause after each round.
 func (b *Bridge) decodeLoop(ctx context.Context) {
 	for {
 		select {
@@ -179,7 +178,6 @@ func (b *Bridge) mergeLists() {
 	}
 }
 
-// forgetMembers forgets all members when this host is not in the ring.
 func (b *Bridge) forgetMembers() {
 	b.mu.Lock()
 	clear(b.peers)

@@ -160,7 +160,6 @@ func (b *Bridge) currentTag() string {
 	return b.tag
 }
 
-// gossipList gossips the list whenever it differs from the last one written.
 func (b *Bridge) gossipList(ctx context.Context, s *serf.Serf, written string) {
 	for {
 		if tag := b.currentTag(); tag != written {
@@ -220,7 +219,6 @@ func (b *Bridge) ownAddress() string {
 	return net.JoinHostPort(cmp.Or(b.cfg.AdvertiseAddr, b.cfg.BindAddr), strconv.Itoa(b.cfg.Port))
 }
 
-// liveAddresses returns the addresses of the other living members.
 func (b *Bridge) liveAddresses() (at map[string]bool, alone bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -128,7 +128,6 @@ func shellSafe(text string) string {
 	}, safeForCloudy(text, wireText))
 }
 
-// confReader collects the variables of several files.
 type confReader struct {
 	root     string
 	vars     map[string]string
@@ -156,7 +155,7 @@ func (r *confReader) interfaceName(key string) string {
 // maxConf limits the size of a configuration file, in bytes.
 const maxConf = 64 << 10
 
-// readFile reads a file, and reports whether it succeeded.
+// readFile reports whether it succeeded.
 func (r *confReader) readFile(path string) bool {
 	path = filepath.Join("/", r.root, path)
 	text, err := durable.ReadBounded(path, maxConf)

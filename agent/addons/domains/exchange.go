@@ -31,7 +31,6 @@ var (
 	errCAChanged = errors.New("a CA was changed, so the connection begins anew")
 )
 
-// hangUpError is the reason that the other domain gave.
 type hangUpError string
 
 func (h hangUpError) Error() string { return "the other domain says: " + string(h) }
@@ -103,7 +102,6 @@ func (x *exchange) run(ctx context.Context) error {
 	}
 }
 
-// swapLists sends this domain's list, and waits for that of the other.
 func (x *exchange) swapLists(ctx context.Context) error {
 	r, _ := x.manager.book().Find(x.receiver.Peering)
 	if r.Ended == "" && !r.CA.Equal(x.receiver.CA) {

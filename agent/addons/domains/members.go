@@ -154,7 +154,6 @@ func (e *Manager) followMembers(ctx context.Context) {
 	}
 }
 
-// fetchAllNews asks all members before a decision.
 func (e *Manager) fetchAllNews(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, m := range e.otherServers() {

@@ -102,7 +102,6 @@ func (e *Manager) mergeRecords(records ...peering.Record) (was, now peering.Book
 	return was, now
 }
 
-// saveBookOnChange writes the book when it has changed, until ctx ends.
 func (e *Manager) saveBookOnChange(ctx context.Context) {
 	for running := true; running; {
 		// The pause gathers changes into one write, and lies between the tries on a disk that fails.

@@ -147,7 +147,6 @@ func (m *Manager) commit(ctx context.Context, records book) (string, error) {
 	return "on all hosts", nil
 }
 
-// sendTest sends from this host, once.
 func (m *Manager) sendTest(ctx context.Context, recipients []recipient) []api.NotifyTarget {
 	status, jobRuns := m.status.Attributed(ctx)
 	n := alert.Test(alert.Observation{Status: status, Job: jobRuns, At: m.cluster.Now().Local()}, m.snapshot().ledger)

@@ -107,7 +107,6 @@ func (m *Manager) observe(ctx context.Context) (n *api.Notification, interval ti
 	return n, interval
 }
 
-// runTargetWorker delivers to one target, in order, until the target is removed.
 func (m *Manager) runTargetWorker(ctx context.Context, id string, wake <-chan struct{}) {
 	failures := 0
 	var heldSince time.Time // of the first message in the queue; zero = it is not held

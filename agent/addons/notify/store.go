@@ -21,7 +21,6 @@ const (
 	maxFile    = 4 << 20
 )
 
-// fileContent is the content of either file.
 type fileContent struct {
 	Cluster string       `json:"cluster"` // its ID: a host that joins another cluster takes nothing along
 	Book    book         `json:"targets,omitempty"`

@@ -81,7 +81,6 @@ func readEnd(r io.Reader) error {
 // Discard is the argument of [Read] that keeps no database.
 func Discard(Manifest) (io.Writer, error) { return io.Discard, nil }
 
-// rewordError puts the errors of tar and gzip into words for people.
 func rewordError(err error) error {
 	var corrupt flate.CorruptInputError
 	switch {

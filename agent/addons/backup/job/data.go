@@ -36,7 +36,6 @@ func (w Write) protectedNames(ctx context.Context, known []api.Backup) (names, u
 	return names, all.Unprotected, err
 }
 
-// unprotectedServices returns the services with data that no backup can have.
 func (w Write) unprotectedServices(ctx context.Context) (titles []string) {
 	all, _ := w.Agent.Workloads(ctx) // [Write.protectedNames] reports a master that does not answer.
 	for _, service := range all.Workloads {

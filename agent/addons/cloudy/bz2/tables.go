@@ -78,7 +78,6 @@ func firstLengths(groups [][]int, n, k int) [][]uint8 {
 	return lengths
 }
 
-// assignGroups assigns to each group the table that makes it shortest.
 func (t *tables) assignGroups(groups [][]int) {
 	for i, g := range groups {
 		least := 0

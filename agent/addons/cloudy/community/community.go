@@ -87,7 +87,6 @@ func (l *Link) cloudyAddress() (netip.Addr, error) {
 	return *l.cluster.Addr.Load(), nil
 }
 
-// runBridge takes part from one address until ctx ends or this host's address changes.
 func (l *Link) runBridge(ctx context.Context, addr netip.Addr) error {
 	c := l.cluster.Config.Cloudy
 	at := netip.AddrPortFrom(addr, uint16(c.Port))

@@ -91,7 +91,6 @@ func (r *Runner) Orders() []api.Action {
 	return []api.Action{{Verb: api.VerbJobStop, On: api.OnThisHost, Do: r.orderStop}}
 }
 
-// leaderState is what a board tells of the jobs that it leads.
 type leaderState struct {
 	Job    *api.Job `json:"job,omitempty"`
 	Claims bool     `json:"claims,omitempty"`
@@ -106,7 +105,6 @@ func (r *Runner) ownState() leaderState {
 	return leaderState{r.job.Public(), r.claims}
 }
 
-// clusterJobs is what all boards tell.
 type clusterJobs struct {
 	api.Jobs // one that runs comes before one that is newer
 	others   []api.Job

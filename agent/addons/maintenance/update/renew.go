@@ -16,7 +16,6 @@ const (
 	renewPause = 6 * 24 * time.Hour
 )
 
-// renewCertificatesInTime has the master restart k3s in turns when no update has renewed its certificates in time.
 func (p *Planner) renewCertificatesInTime(ctx context.Context) {
 	if c := p.cluster.Config.Candidate; c == nil || c.ControlPlane.Kind != config.KindK3s {
 		return

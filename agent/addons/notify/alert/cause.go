@@ -59,7 +59,6 @@ type analysis struct {
 	movedFrom map[string]string // the former host of each service that lacks its last writes
 }
 
-// codeFamily returns a problem's code without its case.
 func codeFamily(p api.Problem) api.Code {
 	code, _, _ := strings.Cut(string(p.Code), ".")
 	return api.Code(code)

@@ -32,7 +32,6 @@ func (b *Board) whyDeclinesCandidacy() string {
 	return ""
 }
 
-// conflictingDropIns lists the drop-ins that would override the section which makes a board a candidate.
 func (b *Board) conflictingDropIns(vip netip.Prefix) (obstacles []string) {
 	for _, s := range b.DropIns {
 		switch {
@@ -47,7 +46,6 @@ func (b *Board) conflictingDropIns(vip netip.Prefix) (obstacles []string) {
 	return obstacles
 }
 
-// whyStaysCandidate returns why a drop-in would keep a board a candidate after an undo; "" = none would.
 func (b *Board) whyStaysCandidate() string {
 	for _, s := range b.DropIns {
 		if s.Key == keyKind || s.Key == keyUnits {

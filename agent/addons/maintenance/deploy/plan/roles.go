@@ -220,7 +220,6 @@ func (d *Draft) chooseVersionAndVIP() {
 	}
 }
 
-// whyNoK3s returns why a board other than the master gets no part in its cluster.
 func (d *Draft) whyNoK3s(b *Board) string {
 	m := d.master
 	if why := cmp.Or(b.whyNoNode(), b.vxlanConflict(m), b.foreignCluster(m, d.vip)); why != "" || b.CA != "" {

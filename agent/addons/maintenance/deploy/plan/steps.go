@@ -56,7 +56,6 @@ func (d *Draft) arches() (out []release.Arch) {
 	return slices.Compact(out)
 }
 
-// needsChange reports whether a board is not yet all that its role asks for.
 func (d *Draft) needsChange(b *Board) bool {
 	_, byName := netip.ParseAddr(b.Joins) // a name may lead to the virtual IP
 	joinsVIP := b.Joins != "" && (byName != nil || b.Joins == d.vip.String())

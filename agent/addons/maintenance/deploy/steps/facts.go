@@ -99,7 +99,6 @@ func (t *task) describeHost(f *plan.Facts) error {
 	return err
 }
 
-// listeningPorts returns the ports that are taken, by a table of /proc/net.
 func listeningPorts(protocol, table string) (ports []int) {
 	for line := range strings.Lines(table) {
 		f := strings.Fields(line)

@@ -125,7 +125,6 @@ func (t *task) staleAddresses(ctx context.Context, found detect.Found, own netip
 	return stale
 }
 
-// flagValue returns the value of a flag on a unit's command line, or "".
 func (t *task) flagValue(ctx context.Context, unit, name string) string {
 	exec, _ := t.Systemd.Exec(ctx, unit) // settingsFiles reports this error
 	return flags.Parse(k3s.Arguments(t.Root+"/", exec), func(int) string { return unit }).Get(name)

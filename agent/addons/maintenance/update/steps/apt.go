@@ -64,7 +64,6 @@ func (t *task) apt(ctx context.Context, name string, args ...string) (out string
 	return out, err
 }
 
-// aptError turns the output of a failed apt-get or dpkg into an error.
 func (t *task) aptError(out string, err error) error {
 	line := diskFullLine(out)
 	if line == "" {
