@@ -22,7 +22,7 @@ import (
 // NewDeployCommand returns `relevo deploy`.
 func NewDeployCommand(a *cli.App) *cobra.Command {
 	cmd := &cobra.Command{Use: "deploy", Short: "Install k3s on the members, with standbys"}
-	cmd.AddCommand(newDeployK3sCommand(a), newJobStatusCommand(a, "deployment"), newJobStopCommand(a, "deployment"), newDeployUndoCommand(a))
+	cmd.AddCommand(newDeployK3sCommand(a), newJobStatusCommand(a, "deploy", "deployment"), newJobStopCommand(a, "deployment"), newDeployUndoCommand(a))
 	return cmd
 }
 
@@ -54,7 +54,7 @@ func newDeployK3sCommand(a *cli.App) *cobra.Command {
 	spread := f.Bool("spread", false, "run Traefik and CoreDNS on every candidate; --spread=false undoes it (default: as before, or true)")
 	to := f.String("download-to", "", "only download k3s into this `directory`, for --from")
 	arches := f.StringSlice("arch", []string{"arm64", "armhf", "amd64"}, "with --download-to: the `architectures`")
-	j := addJobFlags(a, cmd)
+	j := newJobCommand(a, cmd)
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (_ cli.Result, err error) {
 		if spec.K3sSource, err = k3sSource(a, spec.K3sSource); err != nil {
 			return cli.Result{}, err
@@ -79,7 +79,7 @@ func newDeployK3sCommand(a *cli.App) *cobra.Command {
 				spec.Version = plan.Version
 			}
 		}
-		j.after = giveKubeconfig
+		j.after = writeUserKubeconfig
 		return j.run(cmd, api.Order{Verb: api.VerbDeploy, Deploy: &spec})
 	})
 	return cmd
@@ -144,21 +144,28 @@ func newDeployUndoCommand(a *cli.App) *cobra.Command {
 			"a worker. The master must go last, which destroys the Kubernetes cluster.",
 		Args: cobra.ExactArgs(1),
 	}
-	j := addJobFlags(a, cmd)
+	j := newJobCommand(a, cmd)
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (cli.Result, error) {
 		return j.run(cmd, api.Order{Verb: api.VerbDeployUndo, To: args[0]})
 	})
 	return cmd
 }
 
-func newJobStatusCommand(a *cli.App, what string) *cobra.Command {
+// newJobStatusCommand shows the job of another command only while that runs, and so keeps its own from beginning.
+func newJobStatusCommand(a *cli.App, command, what string) *cobra.Command {
 	return cli.QueryCommand[api.Jobs]{
 		Use: "status", Short: "Show the progress of the last " + what,
 		Long: "Show the progress of the last " + what + ", on any member. Exit code 3 means that it has failed.",
-		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Jobs, error) { return c.Job(ctx) },
+		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.Jobs, error) {
+			v, err := c.Job(ctx)
+			if v.Job != nil && v.Job.State != api.JobRunning && v.Job.Command() != command {
+				v.Job = nil
+			}
+			return v, err
+		},
 		Show: func(p *cli.Printer, v api.Jobs, _ []string) {
 			if v.Job == nil {
-				p.Text("No host that answers has led a deployment or an update.")
+				p.Text("No %s runs, and the last job was none. `relevo history --audit` lists earlier ones.", what)
 			} else {
 				p.Text("%s has begun %s %s ago, which %s leads.", v.Job.By, v.Job.Name(), p.Since(v.Job.Started), v.Job.Leader)
 				p.Line()
@@ -207,8 +214,8 @@ func NewStepCommand(a *cli.App, steps func() map[string]step.Step) *cobra.Comman
 	return cmd
 }
 
-// giveKubeconfig writes an administrator's kubeconfig for the person behind sudo. A file that is there stays.
-func giveKubeconfig(ctx context.Context, a *cli.App, c *api.Client, p *cli.Printer) error {
+// writeUserKubeconfig writes an administrator's kubeconfig for the person behind sudo. A file that is there stays.
+func writeUserKubeconfig(ctx context.Context, a *cli.App, c *api.Client, p *cli.Printer) error {
 	people := kubeconfig.Owners(a.Env("SUDO_USER"))
 	if a.Context != "" || len(people) == 0 {
 		p.Text("For kubectl, type `sudo relevo kubernetes config` on the master or a standby.")

@@ -19,13 +19,13 @@ func NewVIPCommand(a *cli.App) *cobra.Command {
 			"\n" +
 			"Before a change of the network, the command only stores the address, and the cluster moves by\n" +
 			"itself afterwards. Run it again after an interruption, or for a host that was off."}
-	j := addJobFlags(a, set)
+	j := newJobCommand(a, set)
 	j.show = showMove
 	set.RunE = a.Changing(set, func(cmd *cobra.Command, args []string) (cli.Result, error) {
 		return j.run(cmd, api.Order{Verb: api.VerbVIPSet, To: args[0]})
 	})
 	group := &cobra.Command{Use: "vip", Short: "Change the virtual IP"}
-	group.AddCommand(set, newJobStatusCommand(a, "change of the virtual IP"), newJobStopCommand(a, "change of the virtual IP"))
+	group.AddCommand(set, newJobStatusCommand(a, "vip", "change of the virtual IP"), newJobStopCommand(a, "change of the virtual IP"))
 	return group
 }
 

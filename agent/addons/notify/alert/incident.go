@@ -3,11 +3,9 @@ package alert
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
-	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // The failure of a host begins with one message. It waits while the cluster is still helping itself, and then tells what needs a
@@ -21,7 +19,7 @@ const (
 	settleTime = 90 * time.Second
 	// settleObservations is how many it takes to believe a change.
 	settleObservations = 2
-	// maxNamed is how many services get a line of their own.
+	// maxNamed is how many services are named one by one.
 	maxNamed = 4
 )
 
@@ -30,8 +28,8 @@ func (o Observation) knowsWorkloads() bool {
 	return o.Status.Workloads != nil && o.Status.Workloads.Unknown == ""
 }
 
-// recovering reports whether a master or a service is on its way back, so that a message would be outdated in a moment.
-func (a analysis) recovering() bool {
+// isRecovering reports whether a master or a service is on its way back, so that a message would be outdated in a moment.
+func (a analysis) isRecovering() bool {
 	if outage := a.causes[outageKey]; outage != nil {
 		return !slices.ContainsFunc(outage.problems, func(p api.Problem) bool { return !p.Code.Passes() && p.Case != api.CaseUndecided && isOutage(p) })
 	}
@@ -46,7 +44,7 @@ func (a analysis) recovering() bool {
 // awaitsRecovery reports whether news is held back. pending means that there is some.
 func (w *Watcher) awaitsRecovery(a analysis, pending bool) bool {
 	w.unsettled = max(0, w.unsettled-1)
-	if a.recovering() {
+	if a.isRecovering() {
 		w.unsettled = settleObservations
 	}
 	if !pending {
@@ -68,8 +66,8 @@ func (a analysis) incidentOf(p api.Problem) *cause {
 	return a.causes[downPrefix+p.Incident]
 }
 
-// hidesIncident reports whether the leading problem of an incident may persist although the observation lacks it.
-func (a analysis) hidesIncident(p api.Problem) bool {
+// mayHideIncident reports whether the leading problem of an incident may persist although the observation lacks it.
+func (a analysis) mayHideIncident(p api.Problem) bool {
 	if !a.knowsWorkloads() {
 		return true
 	}
@@ -87,13 +85,13 @@ func (a analysis) disproves(p api.Problem) bool {
 	return isOneOf(p, api.CodeAppDown, api.CodeAppWaits) && a.knowsWorkloads() && s.Total > 0 && s.Running == s.Total
 }
 
-// masked reports whether a problem of an application may persist behind another: a status has only the worst of each.
-func (a analysis) masked(p api.Problem) bool {
+// isMaskedByWorse reports whether a problem of an application may persist behind another: a status has only the worst of each.
+func (a analysis) isMaskedByWorse(p api.Problem) bool {
 	if p.Code == api.CodeAppFailover && a.Status.Workloads != nil {
 		return !a.knowsWorkloads() || slices.Contains(a.Status.Workloads.NoFailover, p.Values.Name)
 	}
 	worstFirst := []api.Code{api.CodeAppStuck, api.CodeAppWaits, api.CodeAppData, api.CodeAppDown, api.CodeAppCopy, api.CodeAppFailover}
-	worse := worstFirst[:max(0, slices.Index(worstFirst, family(p)))]
+	worse := worstFirst[:max(0, slices.Index(worstFirst, codeFamily(p)))]
 	return slices.ContainsFunc(a.Status.Problems, func(other api.Problem) bool {
 		return other.Values.Name == p.Values.Name && other.Case != api.CaseAside && isOneOf(other, worse...)
 	})
@@ -108,59 +106,4 @@ func runningText(s *api.WorkloadSummary) string {
 		return "all services run"
 	}
 	return fmt.Sprintf("%d of %d services run", s.Running, s.Total)
-}
-
-// incidentLines returns the beginning of a message: what a person has to do, and the services of the hosts that the
-// message is about.
-func incidentLines(o Observation, changes []change, failovers []api.Change) (lines []string) {
-	var hosts []string
-	for _, c := range failovers {
-		hosts = append(hosts, c.Previous)
-	}
-	for _, c := range changes {
-		p := c.problems[0]
-		if c.state == api.AlertEnded && p.Code != api.CodeWorkloadsDown {
-			continue
-		}
-		if p.LeadsIncident() && p.Do != "" {
-			lines = append(lines, "Do: "+clean(p).Do)
-		}
-		if p.LeadsIncident() || strings.HasPrefix(c.key, hostPrefix) || strings.HasPrefix(c.key, diskPrefix) {
-			hosts = append(hosts, p.Values.Node)
-		}
-	}
-	if !o.knowsWorkloads() {
-		return lines
-	}
-	workloads := slices.DeleteFunc(slices.Clone(o.Status.Workloads.Affected), func(w api.WorkloadStatus) bool { return !slices.Contains(hosts, w.Incident) })
-	lines = append(lines, serviceLines(workloads, o.At)...)
-	if running := runningText(o.Status.Workloads); running != "" && len(hosts) > 0 {
-		lines = append(lines, "In the whole cluster, "+running+".")
-	}
-	return lines
-}
-
-// serviceLines describes the first services, which are the most urgent, and counts the rest.
-func serviceLines(workloads []api.WorkloadStatus, at time.Time) (lines []string) {
-	named := min(len(workloads), maxNamed)
-	for _, w := range workloads[:named] {
-		lines = append(lines, "- "+sanitize.Line(sanitize.Text(w.Line(at), 160), 160))
-	}
-	if rest := workloads[named:]; len(rest) > 0 {
-		running := slices.DeleteFunc(slices.Clone(rest), func(w api.WorkloadStatus) bool { return w.State != api.WorkloadRunning })
-		lines = append(lines, fmt.Sprintf("- and %d more, %d of them running: see `relevo workloads`", len(rest), len(running)))
-	}
-	return lines
-}
-
-// incidentTitle returns the title of a message in which services have gone down or come back, or else "".
-func incidentTitle(s api.Status, changes []change) string {
-	for _, c := range changes {
-		// Good news must not cover an alarm.
-		if c.problems[0].Code == api.CodeWorkloadsDown && (c.state != api.AlertEnded || changes[0].state == api.AlertEnded || changes[0].problems[0].LeadsIncident()) {
-			title, _ := c.headline(s)
-			return sanitize.Text(title, 160)
-		}
-	}
-	return ""
 }

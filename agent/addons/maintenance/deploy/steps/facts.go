@@ -61,7 +61,7 @@ func (t *task) describeHost(f *plan.Facts) error {
 	f.Machine = health.Machine()
 	f.Boot = t.BootID()
 	f.Free = release.Free(f.DataDir)
-	f.Cgroup = cgroup("/")
+	f.Cgroup = memoryCgroupState("/")
 	memory, err := health.MemoryTotal("/")
 	if err != nil {
 		return err
@@ -77,11 +77,14 @@ func (t *task) describeHost(f *plan.Facts) error {
 	if program, err := os.Stat("/proc/self/exe"); err == nil { // the package gives it the time of its source
 		f.Early = time.Until(program.ModTime()) > 24*time.Hour
 	}
-	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
-		f.Ports = append(f.Ports, listening(table, step.ReadText("/proc/net/"+table))...)
-	}
-	slices.Sort(f.Ports)
-	f.Ports = slices.Compact(f.Ports)
+	f.UDPPorts = listeningPorts("udp", step.ReadText("/proc/net/udp")+step.ReadText("/proc/net/udp6"))
+	tcp := listeningPorts("tcp", step.ReadText("/proc/net/tcp")+step.ReadText("/proc/net/tcp6"))
+	f.Ports = slices.DeleteFunc(slices.Sorted(slices.Values(plan.Ports)), func(port int) bool {
+		if port == plan.DefaultVXLANPort {
+			return !slices.Contains(f.UDPPorts, port)
+		}
+		return !slices.Contains(tcp, port)
+	})
 	links, err := lan.Look()
 	if err != nil {
 		return err
@@ -96,20 +99,29 @@ func (t *task) describeHost(f *plan.Facts) error {
 	return err
 }
 
-// listening returns those of [plan.Ports] that are taken, by a table of /proc/net. Of them only flannel's is UDP.
-func listening(table, text string) (ports []int) {
-	udp := strings.HasPrefix(table, "udp")
-	for line := range strings.Lines(text) {
+func listeningPorts(protocol, table string) (ports []int) {
+	for line := range strings.Lines(table) {
 		f := strings.Fields(line)
-		if len(f) < 4 || !udp && f[3] != "0A" {
+		if len(f) < 4 || protocol == "tcp" && f[3] != "0A" {
 			continue
 		}
 		_, local, _ := strings.Cut(f[1], ":")
-		if port, err := strconv.ParseUint(local, 16, 16); err == nil && slices.Contains(plan.Ports, int(port)) && udp == (port == 8472) {
+		if port, err := strconv.ParseUint(local, 16, 16); err == nil {
 			ports = append(ports, int(port))
 		}
 	}
-	return ports
+	slices.Sort(ports)
+	return slices.Compact(ports)
+}
+
+// vxlanPort returns the port that a server tells its agents. Without one it reads the files that a new unit would.
+func vxlanPort(root string, server *k3s.Settings) int {
+	if server == nil {
+		// The other facts tell of unreadable settings.
+		server, _ = k3s.Read(root, systemd.Exec{Args: []string{k3s.Server}, EnvironmentFiles: []string{"/etc/default/k3s", "/etc/sysconfig/k3s"}})
+	}
+	port, _ := strconv.Atoi(server.Get("K3S_FLANNEL_VXLAN_PORT"))
+	return port
 }
 
 // Settings returns those of a host's server and agent. Without a unit they are what a new one would read: people write
@@ -151,6 +163,7 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 	s, err := Settings(found)
 	f.DataDir = s.Dir()
 	f.Port = cmp.Or(found.Port, 6443)
+	f.VXLANPort = vxlanPort("/", found.Server)
 	f.Told = found.KnownAPIAddresses
 	f.ServerUnit = found.Server != nil
 	f.AgentUnit = found.Agent != nil
@@ -168,7 +181,7 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 		// A server that an earlier run has started, and that exits before it has made a cluster, is started again.
 		found.Runs, found.Problem = false, ""
 	}
-	f.Other = k.unsupported(found, err)
+	f.Other = k.unsupportedKubernetes(found, err)
 	if f.Other != "" {
 		return
 	}
@@ -194,11 +207,11 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 	if f.Server {
 		f.CA = cmp.Or(digestOfCA(filepath.Join(f.DataDir, "server", "tls", "server-ca.crt")), f.CA)
 	}
-	f.NoServer = noServer(s)
+	f.NoServer = whyNoServer(s)
 	if found.Server == nil {
 		f.Settings = slices.Sorted(maps.Keys(s.Shared()))
 	}
-	f.Volumes = volumes(cmp.Or(s.Get("default-local-storage-path"), filepath.Join(f.DataDir, "storage")), f.DataDir)
+	f.Volumes = localPathVolumes(cmp.Or(s.Get("default-local-storage-path"), filepath.Join(f.DataDir, "storage")), f.DataDir)
 	f.Pods, f.Services = clusterNetworks(s)
 	f.Apps = storagesteps.Kept(storagesteps.Root)
 	if found.Runs {
@@ -206,8 +219,8 @@ func (k K3s) Describe(ctx context.Context, f *plan.Facts) {
 	}
 }
 
-// unsupported describes a Kubernetes here that no deployment can work with; "" = there is none.
-func (k K3s) unsupported(found detect.Found, unreadable error) string {
+// unsupportedKubernetes describes a Kubernetes here that no deployment can work with; "" = there is none.
+func (k K3s) unsupportedKubernetes(found detect.Found, unreadable error) string {
 	for _, o := range others {
 		if step.Exists(o[0]) {
 			return o[1]
@@ -226,7 +239,7 @@ func (k K3s) unsupported(found detect.Found, unreadable error) string {
 	return ""
 }
 
-func noServer(s *k3s.Settings) string {
+func whyNoServer(s *k3s.Settings) string {
 	_, elsewhere := s.Datastore()
 	etcd, _ := s.On("cluster-init")
 	for flag, set := range map[string]bool{"datastore-endpoint": elsewhere != "", "cluster-init": etcd, "bind-address": s.Get("bind-address") != "" && s.Get("bind-address") != "0.0.0.0"} {
@@ -246,8 +259,8 @@ func digestOfCA(path string) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// volumes lists the volumes of local-path that would go with the data directory.
-func volumes(dir, dataDir string) (out []string) {
+// localPathVolumes lists the volumes of local-path that would go with the data directory.
+func localPathVolumes(dir, dataDir string) (out []string) {
 	const most = 40
 	entries, _ := os.ReadDir(dir)
 	if !strings.HasPrefix(dir, dataDir+"/") {
