@@ -63,7 +63,7 @@ func TestBench(t *testing.T) {
 	parts := []part{
 		{"Headline figures", b.headlines}, {"Two hosts beside three", b.pair},
 		{"The address without a lease", b.address}, {"Host names", b.names}, {"Pods under packet loss", b.packetLoss},
-		{"Everyday events on slow hosts", b.everyday}, {"Cost of durable writes", b.durable},
+		{"Everyday events on slow hosts", b.everyday}, {"Cost of durable writes", b.durable}, {"Durable writes under load", b.underLoad},
 		{"Failing disks", b.disks}, {"Synchronous copy and watches", b.synchronous}, {"Fifty hosts", b.fifty},
 		{"Failover with a backlog", b.backlog}, {"Failover with and without kine's VACUUM", b.vacuum},
 		{"Cost of replication", b.replicationCost}, // before the next part starts hosts that stay
