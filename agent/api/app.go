@@ -66,6 +66,7 @@ type AppSpec struct {
 	WithoutHostPaths bool  `json:"without_host_paths,omitempty"` // start on another host although [App.Uncopied] stays behind
 	Purge            bool  `json:"purge,omitempty"`              // with VerbVolumeUnprotect: delete the copies
 	AcceptLoss       bool  `json:"accept_loss,omitempty"`        // with VerbAppCopy: go on without what a lost host has put aside
+	DeleteAside      bool  `json:"delete_aside,omitempty"`       // with VerbAppCopy: first delete the data that hosts have put aside
 
 	// With both verbs that protect, VerbAppInstall and VerbAppCopy: whether it starts from its copy by itself when its host is lost,
 	// after how long at the earliest, and how much that copy may lack.
@@ -158,6 +159,7 @@ type App struct {
 	Work      *AppWork    `json:"work,omitempty"`
 	Failed    *AppFailure `json:"failed,omitempty"` // of the last work
 	Warnings  []string    `json:"warnings,omitempty"`
+	AsideOn   []string    `json:"aside_on,omitempty"` // the hosts that keep data which a restore or a failover has replaced
 
 	// Settings has the choices that are in force for its address, its copies and its automatic failover, also while it is stopped.
 	Settings *AppSpec `json:"settings,omitempty"`

@@ -70,6 +70,7 @@ type WorkloadStatus struct {
 	// while an interruption is planned, and not overdue.
 	Incident    string    `json:"incident,omitempty"`
 	Moved       time.Time `json:"moved,omitzero"`         // when it changed its host, if that was lately
+	Restored    bool      `json:"restored,omitempty"`     // Moved is the time of a restore
 	LacksWrites bool      `json:"lacks_writes,omitempty"` // the last ones on Incident, and nobody has accepted that
 	DataOn      string    `json:"data_on,omitempty"`      // it runs without the data of its hostPath, which is on this host
 	Behind      string    `json:"behind,omitempty"`       // the Title of the ingress controller that makes it unreachable
@@ -105,7 +106,9 @@ func (w WorkloadStatus) StateText(now time.Time) string {
 	if w.Ready < w.Desired {
 		text += fmt.Sprintf(", %d of %d pods", w.Ready, w.Desired)
 	}
-	if !w.Moved.IsZero() {
+	if w.Restored {
+		text += ", restored " + Age(now.Sub(w.Moved)) + " ago"
+	} else if !w.Moved.IsZero() {
 		text += ", moved " + Age(now.Sub(w.Moved)) + " ago"
 	}
 	return text

@@ -60,6 +60,7 @@ var appStepTitles = map[string]string{
 	plan.Back:            "restoring its previous data",
 	plan.Activate:        "putting the copy in place",
 	plan.Switch:          "changing its host",
+	plan.Discard:         "deleting the data that was put aside",
 	plan.Purge:           "deleting its data",
 	plan.Forget:          "deleting its namespace",
 	plan.Overdue:         "waiting for its host",
@@ -129,6 +130,7 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 	case api.VerbAppCopy:
 		f.BoolVar(&spec.AcceptEmpty, "accept-empty", false, "confirm that its data was deleted on purpose")
 		f.BoolVar(&spec.AcceptLoss, "accept-loss", false, "keep the present data, and end the warning about set-aside data or a copy that differs")
+		f.BoolVar(&spec.DeleteAside, "delete-aside", false, "first delete the data that restores and failovers have put aside")
 		f.BoolVar(&inPlace, "in-place", false, "after a host is lost, delete the older copies if it has no room to start otherwise")
 	case api.VerbVolumeProtect:
 		f.StringSliceVar(&spec.Exclude, "exclude", nil, "`claims` to leave where they are, without a copy; * matches any text")
@@ -142,7 +144,7 @@ func (o appOrder) command(a *cli.App, expand expander) *cobra.Command {
 	}
 	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppMove, api.VerbAppCopy, api.VerbVolumeProtect}, o.verb) {
 		f.StringVar(&spec.CopyOn, "copy-on", "", "`host` that gets its copies, or HOST:DIRECTORY")
-		f.StringVar(&spec.Every, "every", "", "`time` between two copies (default 1h)")
+		f.StringVar(&spec.Every, "every", "", "`time` between two copies (at first 1m for volumes, 1h for applications)")
 	}
 	if slices.Contains([]api.Verb{api.VerbAppInstall, api.VerbAppCopy, api.VerbVolumeProtect}, o.verb) {
 		f.BoolVar(&auto, "auto-failover", false, "copy every minute, and start from the copy when its host is lost; =false ends that")
@@ -224,6 +226,11 @@ func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) (cli.Result, error)
 		j.SayUnchanged()
 		return cli.Result{Details: api.AppPlan{Name: name, Steps: []string{}}}, nil
 	}
+	if d := j.Dialogue(cmd); o.Verb == api.VerbVolumeProtect && d.In != nil && !j.DryRun && o.App.AutoFailover == nil && !setsAutoFailover(o.App) {
+		if err := askBeforeVolumeProtect(ctx, d, c, orders); err != nil {
+			return cli.Result{}, err
+		}
+	}
 	plans := make([]*api.AppPlan, len(orders))
 	senders := make([]sender, len(orders))
 	for i := range orders {
@@ -275,7 +282,7 @@ func (j *appCommand) propose(cmd *cobra.Command, o api.Order, plans []*api.AppPl
 	if len(sum.Obstacles) > 0 {
 		plans = []*api.AppPlan{&sum.AppPlan}
 	}
-	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && (o.Verb != api.VerbAppCopy || setsAutoFailover(o.App))
+	asks := o.Verb != api.VerbAppStart && o.Verb != api.VerbAppStop && (o.Verb != api.VerbAppCopy || setsAutoFailover(o.App) || o.App.DeleteAside)
 	j.Show(func(out *cli.Printer) {
 		for _, p := range plans {
 			showAppPlan(out, p, asks && !slices.Contains([]api.Verb{api.VerbAppRemove, api.VerbAppPurge, api.VerbVolumeUnprotect}, o.Verb))
@@ -285,7 +292,7 @@ func (j *appCommand) propose(cmd *cobra.Command, o api.Order, plans []*api.AppPl
 		return false, j.NotBegun(sum.Obstacles)
 	}
 	if asks {
-		err = j.Agreed(cmd, o.Verb == api.VerbAppPurge || o.App.Purge || o.Verb == api.VerbAppRestore)
+		err = j.Agreed(cmd, o.Verb == api.VerbAppPurge || o.App.Purge || o.App.DeleteAside || o.Verb == api.VerbAppRestore)
 	}
 	return err == nil, err
 }

@@ -200,18 +200,22 @@ func showProtectionEnd(p *cli.Printer, plan *api.ProtectionPlan) {
 
 func showEdits(p *cli.Printer, plan *api.ProtectionPlan) {
 	last := ""
+	hasCommands := false
 	for _, s := range plan.Services {
 		if s.Edit == nil || s.Title == last {
 			continue
 		}
 		if last == "" {
 			p.Line()
-			p.Text("These edits are left to you. Put the claims and patches into your manifests too, or the next apply undoes them or fails.")
 		}
 		last = s.Title
 		p.Line(cli.Span{Colour: cli.Bold, Text: s.Title + ": "}, cli.Span{Text: s.Edit.Text})
 		for _, command := range s.Edit.Commands {
 			p.Unwrapped("  " + command)
+			hasCommands = true
 		}
+	}
+	if hasCommands {
+		p.Text("These commands are left to you. Change your manifests likewise, or the next apply undoes them or fails.")
 	}
 }

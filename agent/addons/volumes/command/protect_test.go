@@ -59,6 +59,16 @@ func TestWorkloadsOrders(t *testing.T) {
 	}
 }
 
+func TestNoEditsAreAnnouncedWithoutCommands(t *testing.T) {
+	for announced, edit := range map[bool]*api.Edit{true: {Text: "unpin it", Commands: []string{"kubectl patch"}}, false: {Text: "switch n2 on"}} {
+		var p cli.Printer
+		showEdits(&p, &api.ProtectionPlan{Services: []api.ServicePlan{{Title: "wiki", Edit: edit}}})
+		if out := p.String(); strings.Contains(out, "manifests") != announced || !strings.Contains(out, edit.Text) {
+			t.Errorf("it prints %q", out)
+		}
+	}
+}
+
 func TestQuestionOfAutoFailover(t *testing.T) {
 	plan := &api.ProtectionPlan{LeastWait: 25, Services: []api.ServicePlan{{Title: "wiki", MayFailOver: true}, {Title: "pinned"}}}
 	for typed, want := range map[string]string{"\n": "waits", "1\n": "waits", "yes\n2\n": "after 5m", "3\n": "after ", "": "fails"} {
@@ -133,6 +143,33 @@ func TestListsOfASlowAPI(t *testing.T) {
 		code, _, errs := clitest.Run(t, clitest.With(NewVolumeCommand), env, "volume", verb, "wiki", "-y")
 		if code != cli.ExitError || !strings.Contains(errs, "too slow") {
 			t.Errorf("%s without a list: %d, %q", verb, code, errs)
+		}
+	}
+}
+
+// planningAgent plans an automatic failover for each record but that of the namespace pinned.
+type planningAgent struct{ clitest.Echo }
+
+func (planningAgent) Do(_ context.Context, o api.Order) (api.Done, error) {
+	plan := &api.AppPlan{AutoFailover: &api.AutoFailover{Wait: 25}}
+	if o.To == "ns.pinned" {
+		plan.Obstacles = []string{"it cannot fail over by itself"}
+	}
+	return api.Done{App: plan}, nil
+}
+
+func TestVolumeProtectAsksTheSameQuestion(t *testing.T) {
+	list := server.Answer(api.PathApps, func(context.Context) (api.Apps, error) {
+		return api.Apps{Namespaces: []api.App{{Name: "ns.automatic", AutoFailover: new(api.AutoFailover)}}}, nil
+	})
+	c := api.NewClient(apitest.Serve(t, server.Config{Source: planningAgent{}, Questions: []server.Question{list}}))
+	defer c.Close()
+	for name, asks := range map[string]bool{"ns.wiki": true, "ns.pinned": false, "ns.automatic": false} {
+		var out strings.Builder
+		order := api.Order{Verb: api.VerbVolumeProtect, To: name, App: &api.AppSpec{}}
+		err := askBeforeVolumeProtect(t.Context(), setup.Dialogue{In: bufio.NewReader(strings.NewReader("2\n")), Out: &out}, c, []api.Order{order})
+		if err != nil || strings.Contains(out.String(), "after 25 s") != asks || (order.App.FailoverWait == patientWait) != asks {
+			t.Errorf("%s: %+v after the question %q (%v)", name, order.App, &out, err)
 		}
 	}
 }

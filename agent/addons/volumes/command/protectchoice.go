@@ -1,6 +1,7 @@
 package command
 
 import (
+	"context"
 	"fmt"
 	"slices"
 
@@ -21,9 +22,38 @@ func mayFailOver(plan *api.ProtectionPlan) (titles []string) {
 	return slices.Compact(titles)
 }
 
-// askAutoFailover asks whether services start from a copy by themselves, and puts a yes into spec. A no leaves spec as it
-// is, so that other services keep the automatic failover that they have.
-func askAutoFailover(d setup.Dialogue, plan *api.ProtectionPlan, spec *api.AppSpec) error {
+// askBeforeVolumeProtect asks the question of `workloads protect` for the orders of `volume protect`, as far as they
+// could get an automatic failover and have none.
+func askBeforeVolumeProtect(ctx context.Context, d setup.Dialogue, c *api.Client, orders []api.Order) error {
+	records, err := c.Apps(ctx)
+	if err != nil {
+		return err
+	}
+	var asked api.ProtectionPlan
+	var specs []*api.AppSpec
+	for _, order := range orders {
+		trial := *order.App
+		trial.AutoFailover = new(true)
+		plan, err := planAppOrder(ctx, c, api.Order{Verb: order.Verb, To: order.To, App: &trial})
+		if err != nil {
+			return err
+		}
+		record := recordNamed(records.Namespaces, order.To)
+		if len(plan.Obstacles) == 0 && plan.AutoFailover != nil && (record == nil || record.AutoFailover == nil) {
+			asked.Services = append(asked.Services, api.ServicePlan{Title: api.AppTitle(order.To), MayFailOver: true})
+			asked.LeastWait = plan.AutoFailover.Wait
+			specs = append(specs, order.App)
+		}
+	}
+	if len(specs) == 0 {
+		return nil
+	}
+	return askAutoFailover(d, &asked, specs...)
+}
+
+// askAutoFailover asks whether services start from a copy by themselves, and puts a yes into specs. A no leaves them as
+// they are, so that other services keep the automatic failover that they have.
+func askAutoFailover(d setup.Dialogue, plan *api.ProtectionPlan, specs ...*api.AppSpec) error {
 	fmt.Fprintf(d.Out, `When the host of %s is lost, start from the copy without asking you?
 A copy lacks the last writes, normally those of a minute and at most those of ten.
   1  no: wait for the host, or for my command. Nothing is lost unless I say so
@@ -35,15 +65,15 @@ A copy lacks the last writes, normally those of a minute and at most those of te
 		if err != nil {
 			return fmt.Errorf("nothing was changed: %w", err)
 		}
-		switch answer {
-		case "", "1":
-		case "2":
-			spec.AutoFailover = new(true)
-			spec.FailoverWait = patientWait
-		case "3":
-			spec.AutoFailover = new(true)
-		default:
+		wait, yes := map[string]string{"2": patientWait, "3": ""}[answer]
+		if !yes && answer != "" && answer != "1" {
 			continue
+		}
+		for _, spec := range specs {
+			if yes {
+				spec.AutoFailover = new(true)
+				spec.FailoverWait = wait
+			}
 		}
 		fmt.Fprintln(d.Out)
 		return nil

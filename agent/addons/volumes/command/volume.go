@@ -13,10 +13,11 @@ import (
 
 var volumeOrders = []appOrder{
 	{api.VerbVolumeProtect, "Copy the local volumes of a namespace to a second host",
-		"Copy the local volumes of a namespace to a second host, every hour. Its pods start there after\n" +
-			"`relevo lost` or the fence device; with --auto-failover by themselves. The PersistentVolumes are\n" +
-			"replaced, and no manifest in the namespace changes. Claims on several hosts are first moved to one,\n" +
-			"which restarts their pods; other pods keep running. New claims on that host are added automatically."},
+		"Copy the local volumes of a namespace to a second host, every minute. Its pods start there after\n" +
+			"`relevo lost` or the fence device; with --auto-failover by themselves. At a terminal the command asks\n" +
+			"which you want. The PersistentVolumes are replaced, and no manifest in the namespace changes.\n" +
+			"Claims on several hosts are first moved to one, which restarts their pods; other pods keep running.\n" +
+			"New claims on that host are added automatically."},
 	{api.VerbVolumeUnprotect, "Stop protecting a namespace, or accept that it is unprotected",
 		"Give the claims of a namespace ordinary PersistentVolumes again, on the host that has their data.\n" +
 			"Pods keep running. `relevo status` no longer warns of the namespace, also if it was never protected."},

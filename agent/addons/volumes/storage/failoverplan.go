@@ -35,11 +35,8 @@ func (d *Draft) planAutoFailover(ctx context.Context) error {
 		// The flags were given to a command that does not take them.
 		d.Refuse("automatic failover is set with %s", api.AppCommand("copy", d.Record.Name, "--auto-failover"))
 		return nil
-	case enable != nil && !*enable: // Switch it off, and undo the short default interval.
+	case enable != nil && !*enable: // Switch it off.
 		before := *record
-		if record.AutoFailover != nil && spec.Every == "" && record.CopyInterval == plan.FailoverInterval {
-			record.SetInterval(plan.DefaultInterval)
-		}
 		record.AutoFailover = nil
 		d.warnOfEndingFailover(&before)
 		d.Warn("after the loss of " + record.Primary.Host + " it waits for `sudo relevo lost " +
@@ -113,7 +110,7 @@ func (d *Draft) explainAutoFailover() {
 // explainStandby tells what an order begins or ends by its interval. stoodBy is [plan.Record.StandsBy] before it.
 func (d *Draft) explainStandby(stoodBy bool) {
 	switch record := d.Record; {
-	case d.Request.App.Every == "" || record.AutoFailover != nil:
+	case (d.Request.App.Every == "" && !d.IsNew()) || record.AutoFailover != nil:
 	case record.CopyInterval == plan.FailoverInterval:
 		d.Warn("it is copied every minute while it changes, and a drain or a reboot moves it without loss; when its host is lost, "+
 			"it waits for that host, or for `sudo relevo lost HOST`", warnStaged)

@@ -58,6 +58,7 @@ type Draft struct {
 	assigned   plan.Assignment // the second host, if this request has chosen one
 	subjects   []string        // see [Draft.ActsOn]
 	choice     string          // the copy that a restore takes
+	discards   []plan.Aside    // see [plan.Work.Discards]
 	cancels    bool            // it ends the work that is under way
 }
 
@@ -353,6 +354,10 @@ func (d *Draft) BeginWork() {
 	work.AcceptEmpty = d.Request.App.AcceptEmpty
 	work.AcceptLoss = d.Request.App.AcceptLoss && d.Request.Verb == api.VerbAppCopy
 	work.PrimaryWasOff = d.controller.PrimaryIsOff(d.Record)
+	if len(d.discards) > 0 {
+		work.Discards = d.discards
+		work.Steps = slices.Concat([]string{plan.Discard}, work.Steps)
+	}
 	if d.onward.Host != "" {
 		work.ContinueTo(d.onward)
 	}

@@ -100,6 +100,11 @@ func (d *Draft) PlanCopy(ctx context.Context) error {
 	if d.Refused() { // ApplyHostFlag has rejected a flag. The plan carries the reason.
 		return nil
 	}
+	if d.Request.App.DeleteAside {
+		if err := d.planDiscard(ctx); err != nil {
+			return err
+		}
+	}
 	if d.Request.App.AcceptLoss {
 		d.acceptLoss()
 	}

@@ -77,6 +77,7 @@ func (c *Controller) Describe(record *plan.Record, pods []kube.Pod) api.App {
 		CameBack: record.CameBack(),
 		Failed:   record.Failed,
 		Warnings: record.Warnings,
+		AsideOn:  record.AsideOn,
 		Settings: c.settingsOf(record),
 	}
 	app.URL, app.ByAddress = release.Address.URLs(c.VIP)

@@ -125,6 +125,8 @@ func (t *Task) runStep(ctx context.Context, step string) error {
 		return t.revoke(ctx)
 	case plan.Settle:
 		return t.settle(ctx)
+	case plan.Discard:
+		return t.discard(ctx)
 	case plan.Purge:
 		return t.purge(ctx)
 	}
@@ -199,6 +201,7 @@ func (t *Task) RunOnHost(ctx context.Context, place plan.Place, name string, arg
 		release()
 		for _, text := range warnings {
 			t.Warn(place.Host + " " + text)
+			t.noteAside(place.Host, text)
 		}
 		if err == nil {
 			return nil

@@ -86,6 +86,9 @@ func (d *draft) planProtect(ctx context.Context) error {
 		record.Release.Number++
 	}
 	d.planConsumers()
+	if err := d.planFirstInterval(ctx); err != nil {
+		return err
+	}
 	if err := d.planRemainingGroups(ctx, groups, joiningBytes); err != nil || d.Request.Automatic || d.Refused() {
 		return err
 	}

@@ -1,9 +1,28 @@
 package volumes
 
 import (
+	"context"
+	"slices"
+
 	"relevo.dev/relevo/agent/addons/volumes/storage/plan"
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/kube"
 )
+
+// planFirstInterval gives a new record a copy every minute, unless the order names an interval. Pods that cannot leave
+// their host have no use for a second host that stands by, and keep the longer default.
+func (d *draft) planFirstInterval(ctx context.Context) error {
+	if !d.IsNew() || d.Request.App.Every != "" {
+		return nil
+	}
+	nodes, err := d.Kube.NodeList(ctx)
+	pods := d.consumers.Mounting(d.Record.ClaimNames()...)
+	fitsElsewhere := func(node kube.Node) bool { return node.Name != d.Record.Primary.Node && pods.WhyUnfit(node) == "" }
+	if len(pods.Templates().HostPaths()) == 0 && slices.ContainsFunc(nodes, fitsElsewhere) {
+		d.Record.SetInterval(plan.FailoverInterval)
+	}
+	return err
+}
 
 // No order ends a setting without a word. These are the words for the orders that create, unite or end a record.
 

@@ -83,7 +83,7 @@ func (d *draft) noteReturns(ctx context.Context) {
 				", which is taken or on another disk: it goes to " + location.ReturnsTo + ", so let your backups save that")
 		case len(origins) == 1 && origins[0] != primary.Node:
 			d.Warn("the claim " + claim.Name + " stays on " + primary.Host + ", so a backup of its former Node " + origins[0] +
-				" fails at its old path until you type `sudo umount " + claim.Path + " && sudo rm -r " + claim.Path + "` there")
+				" fails at its old path: let that backup run on " + primary.Host)
 		}
 	}
 }

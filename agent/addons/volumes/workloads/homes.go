@@ -185,6 +185,8 @@ func chooseAcceptance(records []storage.Overview, services []judge.Service, name
 			return acceptance{earlier: judge.Earlier{Record: record.Name, Claims: claims}}, nil
 		case record.Name == name && record.LostWritesHost() != "":
 			return acceptance{lostWrites: record.Name}, nil
+		case record.Name == name && record.Namespace() != "": // No service has such a name.
+			return acceptance{}, fmt.Errorf("%s %w", api.AppTitle(name), errLacksNothing)
 		}
 	}
 	named, err := findService(services, name)

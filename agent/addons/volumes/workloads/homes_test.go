@@ -1,6 +1,7 @@
 package workloads
 
 import (
+	"errors"
 	"testing"
 
 	"relevo.dev/relevo/agent/addons/volumes/storage"
@@ -25,5 +26,8 @@ func TestLossOfOneServiceIsAccepted(t *testing.T) {
 		if got, err := chooseAcceptance(records, services, name); got.lostWrites != want || (err == nil) != (want != "") {
 			t.Errorf("%s stands for %+v (%v)", name, got, err)
 		}
+	}
+	if _, err := chooseAcceptance(records, services, "ns.home.sound"); !errors.Is(err, errLacksNothing) {
+		t.Errorf("a loss that another device has accepted gives %v", err)
 	}
 }

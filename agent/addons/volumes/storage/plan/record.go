@@ -30,6 +30,7 @@ type Record struct {
 	Places           []Place       `json:"places"`                // all that may have a directory of it
 	Stale            []StaleData   `json:"stale,omitempty"`
 	Asides           []Aside       `json:"asides,omitempty"`
+	AsideOn          []string      `json:"aside_on,omitempty"` // the hosts that have put data aside, decided on or not
 	Shrunk           *Shrunk       `json:"shrunk,omitempty"`
 	Dispute          *Dispute      `json:"dispute,omitempty"`
 	// InPlace allows a return after a loss to delete the older copies, if it has no room otherwise.
@@ -123,6 +124,7 @@ type Work struct {
 	Backup        *api.AppBackup `json:"backup,omitempty"`      // a restore takes its data, in the place of a copy
 	Source
 	Recalls     []Recall `json:"recalls,omitempty"`
+	Discards    []Aside  `json:"discards,omitempty"`     // what the step Discard deletes
 	AcceptEmpty bool     `json:"accept_empty,omitempty"` // the operator has emptied the data on purpose
 	AcceptLoss  bool     `json:"accept_loss,omitempty"`  // the operator keeps the present data; see [Record.SettlesDispute]
 	// Onward is where the data moves next, because the pods cannot run on Target.

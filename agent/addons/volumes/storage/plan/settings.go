@@ -7,8 +7,8 @@ import (
 
 // The settings of a record for which the owner has given no flag.
 const (
-	DefaultInterval  = time.Hour
-	FailoverInterval = time.Minute // with automatic failover, and after `workloads protect`
+	DefaultInterval  = time.Hour   // of an application, and of a service that cannot leave its host
+	FailoverInterval = time.Minute // of other services, and with automatic failover
 	DefaultMaxLoss   = 10 * time.Minute
 )
 
@@ -16,8 +16,10 @@ const (
 func (r *Record) Flags() string {
 	var flags []string
 	usual := DefaultInterval
-	if auto := r.AutoFailover; auto != nil {
+	if r.AutoFailover != nil || r.Namespace() != "" {
 		usual = FailoverInterval
+	}
+	if auto := r.AutoFailover; auto != nil {
 		flags = append(flags, "--auto-failover")
 		if auto.Wait != 0 {
 			flags = append(flags, DurationFlag("--failover-wait", auto.Wait))

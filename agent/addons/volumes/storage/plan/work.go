@@ -19,6 +19,7 @@ const (
 	Back     = "back"     // overwrites the data with that copy
 	Activate = "activate" // turns the copy on [Work.Target] into that host's data
 	Switch   = "switch"   // makes that host the primary
+	Discard  = "discard"  // deletes [Work.Discards]
 	Purge    = "purge"    // deletes the data on all hosts
 	Forget   = "forget"   // deletes the record, and what is left in Kubernetes
 )

@@ -215,7 +215,7 @@ func TestFrequentCopiesAreThinned(t *testing.T) {
 		if added := len(o.machine("n3").glob("copies/*")) - before; added < 28 || added > 33 || o.steps[steps.Keep] < kept+129 {
 			o.violate("%d copies have left %d more generations", o.steps[steps.Keep]-kept, added)
 		}
-		o.must("app copy notes --auto-failover=false")
+		o.must("app copy notes --auto-failover=false --every 1h")
 		if _, err := os.Stat(o.machine("n3").path("data.new")); err == nil || o.record().CopyInterval != time.Hour {
 			o.violate("the option has left something behind")
 		}

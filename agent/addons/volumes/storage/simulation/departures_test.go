@@ -254,7 +254,7 @@ var plannedStops = map[string]func(o *operator){
 		o.isProtectedOn("n2", 2)
 	},
 	"maintenance without automatic failover": func(o *operator) {
-		o.must("app copy notes --auto-failover=false")
+		o.must("app copy notes --auto-failover=false --every 1h")
 		all, _ := o.service.Controller().Departures(o.t.Context(), "")
 		if !slices.Equal(all, []api.Departure{{Name: o.name, From: "n2", To: "n3"}}) {
 			o.violate("the plan has %+v", all)

@@ -110,5 +110,8 @@ func (w *world) Do(ctx context.Context, host string, o step.Order, args, result 
 	if !wait.For(ctx, latency) || !w.answers(ctx, w.machine(host), stepPatience) {
 		err = jobs.ErrSilent
 	}
+	if aside, _ := result.(*string); err == nil && o.Name == steps.Retire && *aside != "" { // A real step reports this itself.
+		return []string{"has put its former data aside, in " + steps.Dir(args.(steps.Args).Name, "") + "/" + *aside}, nil
+	}
 	return nil, err
 }

@@ -117,3 +117,26 @@ func TestRestoredAsideIsNoCopyWithAnAge(t *testing.T) {
 		}
 	})
 }
+
+func TestDataPutAsideIsDeletedAfterTheChoice(t *testing.T) {
+	scenario(t, func(o *operator) {
+		o.putAside()
+		if _, err := o.types("app copy notes --delete-aside"); err == nil {
+			o.violate("writes are deleted on which nobody has decided")
+		}
+		o.must("app copy notes --accept-loss")
+		o.set(o.machine("n2"), poweredOff)
+		o.pass(time.Minute)
+		o.must("app copy notes --delete-aside --copy-on n4")
+		if hosts := o.record().AsideOn; len(hosts) != 1 || hosts[0] != "n2" {
+			o.violate("the data is known on %q", hosts)
+		}
+		o.set(o.machine("n2"), up)
+		o.pass(time.Minute)
+		o.must("app copy notes --delete-aside")
+		if left := o.machine("n2").glob("aside-*"); len(left)+len(o.record().AsideOn) > 0 {
+			o.violate("%q is left, and known on %q", left, o.record().AsideOn)
+		}
+		o.runs(1, "n3")
+	})
+}

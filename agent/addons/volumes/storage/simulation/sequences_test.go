@@ -30,6 +30,8 @@ type operator struct {
 	hostPath string // of the application's next version
 	backups  []datastore
 	logs     map[string]string // of the volumes that the pod has had
+
+	usualInterval bool // a first protect gets the default interval, and not an hour
 }
 
 func simulate(t *testing.T, seed uint64, fault string, script func(*operator)) (violation string) {
@@ -103,6 +105,7 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 	flags.BoolVar(&r.App.AcceptEmpty, "accept-empty", false, "")
 	flags.BoolVar(&r.App.WithoutHostPaths, "without-host-paths", false, "")
 	flags.BoolVar(&r.App.AcceptBackupGap, "accept-backup-gap", false, "")
+	flags.BoolVar(&r.App.DeleteAside, "delete-aside", false, "")
 	flags.BoolVar(&r.App.AcceptLoss, "accept-loss", false, "")
 	for name, list := range map[string]*[]string{"exclude": &r.App.Exclude, "include": &r.App.Include} {
 		flags.Func(name, "", func(claim string) error {
@@ -119,6 +122,10 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 	})
 	r.App.InPlace = flags.Bool("in-place", false, "")
 	flags.Parse(words[3:])
+	isFirstProtect := r.Verb == api.VerbVolumeProtect && !o.hasRecord(r.To) && !o.hasRecord(api.NamespaceApp(api.AppNamespace(r.To)))
+	if isFirstProtect && r.App.Every == "" && r.App.AutoFailover == nil && !o.usualInterval {
+		r.App.Every = "1h" // Scenarios need writes that no copy has, and days that pass quickly.
+	}
 	p, err := o.service.Controller().Submit(o.t.Context(), r)
 	synctest.Wait()
 	o.tell("%s: %v", line, err)
@@ -127,6 +134,11 @@ func (o *operator) types(line string) (api.AppPlan, error) {
 		o.mayDelete = slices.ContainsFunc(p.Goes, func(what string) bool { return strings.Contains(what, "older copies") })
 	}
 	return p, err
+}
+
+func (o *operator) hasRecord(name string) bool {
+	names, _ := o.kind()(storage.Env{}).Names(name)
+	return len(o.Objects[names.Record]) > 0
 }
 
 // must runs a command to its end.

@@ -114,3 +114,24 @@ func TestHelmReleaseIsOneService(t *testing.T) {
 		o.holds("data-notes-0=notes/notes index= rows=notes/db stick=")
 	})
 }
+
+func TestIntervalIsAMinuteAndStays(t *testing.T) {
+	volumeScenario(t, func(o *operator) {
+		o.usualInterval = true
+		o.warns("volume protect notes", "it is copied every minute")
+		for _, line := range []string{"volume protect notes", "volume copy notes --auto-failover", "volume copy notes --auto-failover=false"} {
+			o.must(line)
+			if r := o.record(); r.Interval() != time.Minute {
+				o.violate("after %s the interval is %v", line, r.Interval())
+			}
+		}
+	})
+	volumeScenario(t, func(o *operator) {
+		o.usualInterval = true
+		o.addWorkload("statefulset", "notes", `"nodeName": "n2",`, claimName)
+		o.must("volume protect notes")
+		if r := o.record(); r.Interval() != time.Hour {
+			o.violate("a pinned service has the interval %v", r.Interval())
+		}
+	})
+}

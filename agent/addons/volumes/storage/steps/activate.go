@@ -15,14 +15,15 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-const asidePrefix = "aside-"
+// AsidePrefix begins the name of a directory with data that was replaced. A step that makes one names it in a warning.
+const AsidePrefix = "aside-"
 
 // isAside reports whether a directory name can be that of unused data: aside-TIME, or "data" on a former primary.
 func isAside(name string) bool {
-	return name == "data" || (strings.HasPrefix(name, asidePrefix) && !strings.Contains(name, "/"))
+	return name == "data" || (strings.HasPrefix(name, AsidePrefix) && !strings.Contains(name, "/"))
 }
 
-// putAside renames the data directory to aside-TIME, where it stays until the workload is purged. It returns that
+// putAside renames the data directory to aside-TIME, where it stays until the owner has it deleted. It returns that
 // name, or "" if there is no data.
 func (t *task) putAside() (string, error) {
 	if !exists(t.dataDir()) {
@@ -35,7 +36,7 @@ func (t *task) putAside() (string, error) {
 
 // newAsidePath returns an unused path, named after the current time, for data that is set aside.
 func (h Host) newAsidePath(name string) string {
-	dir := filepath.Join(h.Root, name, asidePrefix+time.Now().Format("2006-01-02-150405"))
+	dir := filepath.Join(h.Root, name, AsidePrefix+time.Now().Format("2006-01-02-150405"))
 	for exists(dir) { // The clock was set back.
 		dir += "+"
 	}

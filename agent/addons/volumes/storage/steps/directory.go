@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	backupdir "relevo.dev/relevo/agent/addons/backup/folder"
 	"relevo.dev/relevo/agent/addons/volumes/storage/mirror"
@@ -163,6 +164,25 @@ func (t *task) purge(ctx context.Context) error {
 		_ = os.Remove(dir)
 	}
 	return err
+}
+
+// discard deletes the set-aside directory args.Aside.
+func (t *task) discard(context.Context) error {
+	if !strings.HasPrefix(t.args.Aside, AsidePrefix) { // The other valid names stand for data that may be in use.
+		return fmt.Errorf("%.50q is no data that was put aside", t.args.Aside)
+	}
+	if _, err := t.checkDisk(); err != nil {
+		return err
+	}
+	dir, err := filepath.EvalSymlinks(t.dir)
+	if err != nil {
+		return err
+	}
+	dir = filepath.Join(dir, t.args.Aside)
+	if points := mountsBelow(dir); len(points) > 0 {
+		return fmt.Errorf("another file system is mounted at %s, and would be emptied: unmount it first", points[0])
+	}
+	return os.RemoveAll(dir)
 }
 
 // readJSON decodes a JSON file of up to 64 kB.

@@ -63,6 +63,7 @@ const (
 	Digest    = "app-digest"    // returns a checksum of the content of a generation, or of what was put aside
 	Terminate = "app-terminate" // ends the processes of pods whose kubelet is dead
 	Unstage   = "app-unstage"   // deletes data.new
+	Discard   = "app-discard"   // deletes a directory that was put aside
 	Purge     = "app-purge"     // deletes all
 )
 
@@ -119,7 +120,7 @@ type Args struct {
 	Disputed          int           `json:"disputed,omitempty"`     // this generation is listed by Look, and not deleted by Take and Keep
 	Until             time.Time     `json:"until,omitzero"`         // the last generation until then is listed by Look, and does not expire by Keep
 	Number            int           `json:"number,omitempty"`       // Activate and Look: the generation; 0 = the newest
-	Aside             string        `json:"aside,omitempty"`        // Activate, Digest and Look: a key of [Facts.Asides], in the place of a generation
+	Aside             string        `json:"aside,omitempty"`        // Activate, Digest, Discard and Look: a key of [Facts.Asides], in the place of a generation
 	InPlace           bool          `json:"in_place,omitempty"`     // Activate: without room, the other generations may be deleted
 	OnlyIfEmpty       bool          `json:"unused,omitempty"`       // Purge: only if it has no file
 	Version           string        `json:"version,omitempty"`      // Pack: of the application
@@ -303,6 +304,7 @@ var table = map[string]struct {
 	Digest:    {routine | slow, (*task).digest},
 	Terminate: {0, withoutResult((*task).terminate)},
 	Unstage:   {routine | exclusive, func(t *task, _ context.Context) (any, error) { return nil, t.unstage() }},
+	Discard:   {slow | exclusive, withoutResult((*task).discard)},
 	Purge:     {slow | exclusive | remounts, withoutResult((*task).purge)},
 	Pack:      {routine | slow, withoutResult((*task).pack)},
 	Unpack:    {routine | slow | exclusive, withoutResult((*task).unpack)},

@@ -186,6 +186,9 @@ func TestState(t *testing.T) {
 		"its disk has failed":    {device, func(s *scene) { s.Hosts[1].Node.DiskFailed = true }, "impaired: the disk of n2", "cut the power", true},
 		"a planned move":         {claimed, func(s *scene) { moved(s, api.VerbAppMove, time.Minute) }, "down 1m: it has moved to n2", "", false},
 		"dead since its move":    {claimed, func(s *scene) { moved(s, api.VerbAppMove, 72*time.Hour) }, "down 3d: it has moved to n2", "kubectl", true},
+		"it was restored": {claimed, func(s *scene) {
+			s.protect(nil).Record.Moves = []api.Move{{At: now.Add(-time.Minute), From: "n1", To: "n2", Verb: api.VerbAppRestore}}
+		}, "running, restored 1m ago", "", false},
 		"it ran after its move": {claimed, func(s *scene) {
 			moved(s, api.VerbLost, time.Hour)
 			s.Pods[0].Changed = now.Add(-time.Minute)

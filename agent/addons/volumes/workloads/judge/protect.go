@@ -24,7 +24,7 @@ type Protection struct {
 	Upgrade bool
 	Edit    *api.Edit
 
-	Every        time.Duration // between its copies, unless it gets automatic failover; 0 = that stays as it is
+	Every        time.Duration // between its copies, unless it gets automatic failover; 0 = as it is, or the default
 	HasFailover  bool          // its record has automatic failover already
 	MayFailOver  bool          // it would get automatic failover if its owner asked for that
 	EndsFailover bool
@@ -121,13 +121,10 @@ func (w workload) wantsFailover(p Protection) bool {
 	return p.HasFailover
 }
 
-// chooseInterval returns [Protection.Every]. An interval that the owner has chosen stays, and a workload that cannot
-// leave its host needs no other to stand by.
+// chooseInterval returns [Protection.Every], which shortens the default interval of an existing record. One that the
+// owner has chosen stays, and a workload that cannot leave its host needs no other to stand by.
 func (w workload) chooseInterval(p Protection, tied bool) time.Duration {
-	switch {
-	case p.HasFailover && p.EndsFailover:
-		return w.record.Record.CopyInterval
-	case tied || p.HasFailover || (w.record != nil && w.record.Record.Interval() != plan.DefaultInterval):
+	if tied || p.HasFailover || w.record == nil || w.record.Record.Interval() != plan.DefaultInterval {
 		return 0
 	}
 	return plan.FailoverInterval

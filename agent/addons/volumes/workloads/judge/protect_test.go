@@ -90,15 +90,15 @@ func TestAutoFailoverNeedsConsent(t *testing.T) {
 		answer *bool
 		want   string // action, outcome, interval, and whether the owner has the choice
 	}{
-		"a claim":          {claimed, nil, nil, "copy waits 1m0s true"},
-		"declined":         {claimed, nil, new(false), "copy waits 1m0s true"},
+		"a claim":          {claimed, nil, nil, "copy waits 0s true"},
+		"declined":         {claimed, nil, new(false), "copy waits 0s true"},
 		"hourly copies":    {claimed, every(time.Hour, nil), nil, "copy waits 1m0s true"},
 		"its own interval": {claimed, every(7*time.Minute, nil), nil, "none waits 0s true"},
 		"repeated":         {claimed, every(time.Minute, nil), nil, "none waits 0s true"},
 		"agreed later":     {claimed, every(time.Minute, nil), new(true), "failover moves 0s false"},
 		"it has it":        {claimed, automatic, nil, "none moves 0s false"},
-		"it is ended":      {claimed, automatic, new(false), "copy waits 1m0s false"},
-		"hostNetwork":      {claimed + `"hostNetwork": true,`, nil, nil, "copy waits 1m0s false"},
+		"it is ended":      {claimed, automatic, new(false), "copy waits 0s false"},
+		"hostNetwork":      {claimed + `"hostNetwork": true,`, nil, nil, "copy waits 0s false"},
 		"pinned":           {claimed + `"nodeName": "n2",`, nil, nil, "copy stays-down 0s false"},
 		"its namespace has it": {claimed, func(s *scene) {
 			record := s.protect(&api.AutoFailover{Ready: true}).Record

@@ -226,6 +226,7 @@ func (w workload) describeRunning(s *api.WorkloadStatus, serving Pod) {
 	}
 	if move := w.lastMove(); w.cluster.Now.Sub(move.At) < lately {
 		s.Moved = move.At
+		s.Restored = slices.Contains([]api.MoveKind{api.MoveRestore, api.MoveBackup, api.MoveAside}, move.WithKind().Kind)
 	}
 	if w.record != nil && w.record.Record.LostWritesHost() != "" {
 		s.Incident = w.record.Record.LostWritesHost()
