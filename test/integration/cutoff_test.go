@@ -123,6 +123,14 @@ func TestEventsAfterCut(t *testing.T) {
 			s.age()
 			s.allTell("-v3 +v3 -n2")
 		}},
+		"the master dies as the standby returns": {"n1 n2 v3", func(s cutScene) {
+			s.age()
+			s.cut(func() {
+				time.Sleep(20 * time.Second) // too short for n2 to give the others up
+				s.Host("n1").Crash()
+			}, "n2")
+			s.allTell("-n2 +n2 -n1 -n1/Shop")
+		}},
 		"the others have forgotten it": {"n1 n2 v3", func(s cutScene) {
 			s.age()
 			s.cut(s.age, "v3")

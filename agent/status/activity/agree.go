@@ -42,18 +42,19 @@ func (j jury) believes(w witness, i int) bool {
 	if w.Events[i].Alone {
 		return j.confirms(w.absence(i))
 	}
-	return j.mostSaw(w.Events[i], w.absence(i))
+	return j.mostSaw(w.node, w.Events[i], w.absence(i))
 }
 
 // mostSaw reports whether most of those saw an event who could. No host sees its own loss, so it counts against what
-// concerns it only if it denies the absence: after a partition gossip may give hosts up when raft has its quorum again.
-func (j jury) mostSaw(n note, a absence) bool {
+// concerns it only if it denies the absence and has missed the teller: after a partition gossip may give hosts up when
+// raft has its quorum again. A host that was cut off itself for a short time may have noticed nothing.
+func (j jury) mostSaw(teller string, n note, a absence) bool {
 	lead := 0
 	for _, w := range j.witnesses {
 		switch {
 		case w.saw(n):
 			lead++
-		case w.denies(a), w.node != n.Node && w.Since.Add(settled).Before(n.At) && !w.wasAlone(n.At):
+		case w.denies(a) && w.missed(teller, a.first.At), w.node != n.Node && w.Since.Add(settled).Before(n.At) && !w.wasAlone(n.At):
 			lead--
 		}
 	}
@@ -141,6 +142,16 @@ func (w witness) denies(a absence) bool {
 func (w witness) wasAlone(t time.Time) bool {
 	for i, n := range w.Events {
 		if n.Alone && !n.Up && n.Service == "" && n.At.Before(t.Add(together)) && w.absence(i).lastsUntil(t.Add(-together)) {
+			return true
+		}
+	}
+	return false
+}
+
+// missed reports whether a witness had given a host up shortly before a time.
+func (w witness) missed(node string, t time.Time) bool {
+	for i, n := range w.Events {
+		if !n.Up && n.Node == node && n.Service == "" && n.At.Before(t.Add(rumour)) && w.absence(i).lastsUntil(t.Add(-together)) {
 			return true
 		}
 	}
