@@ -25,7 +25,7 @@ export GOTOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
 export CGO_ENABLED = 0
 export GOFLAGS := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 
-.PHONY: help build demo docs vet lint lint-ansible vulns bench deb lintian apt soak model fuzz clean
+.PHONY: help build demo docs vet lint lint-page lint-ansible vulns bench deb lintian apt soak model fuzz clean
 
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-9s %s\n", $$1, $$2}'
@@ -48,11 +48,20 @@ include test/tiers.mk
 vet:
 	$(with_controls) go vet -tags e2e,booted,bench,mutants ./...
 
-lint: vet ## vet, gofmt, staticcheck, no packed lines
+lint: vet lint-page ## vet, gofmt, staticcheck, no packed lines; lint-page
 	@! $$(go env GOROOT)/bin/gofmt -l agent avahi cmd health systemd test | sed 's/$$/: run gofmt -w on it/' | grep .
 	go run ./test/style cmd/... avahi/... health/... systemd/... agent agent/cluster agent/cluster/quorum agent/controlplane/... agent/failover/... \
 		agent/host/... agent/lease/... agent/ops agent/replica/... agent/status/... agent/addons/bugreport/... agent/addons/volumes/...
 	$(with_controls) $(TOOL) staticcheck -tags e2e,booted,bench,mutants ./...
+
+# The packages go where Go does not look, since one of them has a Go file.
+PAGELINT = .cache/pagelint
+$(PAGELINT)/installed: $(addprefix test/pagelint/,package.json package-lock.json .npmrc eslint.config.js)
+	@mkdir -p $(@D) && cp $^ $(@D) && cd $(@D) && npm ci --ignore-scripts --no-audit --no-fund && touch installed
+
+lint-page: $(PAGELINT)/installed ## ESLint and tsc on the scripts of the web UI (Node.js 26)
+	$(PAGELINT)/node_modules/.bin/eslint --config $(PAGELINT)/eslint.config.js agent/addons/web/static
+	$(PAGELINT)/node_modules/.bin/tsc --noEmit --checkJs --project test/pagelint
 
 lint-ansible: ## check the Ansible role (ansible-lint)
 	cd packaging/examples/ansible && ansible-lint --offline --strict --nocolor -q </dev/null 2>&1

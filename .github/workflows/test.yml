@@ -17,4 +17,6 @@ jobs:
         with: {fetch-depth: 0, persist-credentials: false}
       - uses: actions/setup-go@v6 # reads the toolchain line, which v5 ignores
         with: {go-version-file: go.mod, cache-dependency-path: "**/go.sum"}
+      - uses: actions/setup-node@v6
+        with: {node-version-file: test/pagelint/package.json}
       - run: make test test-agents lint

@@ -94,6 +94,11 @@ func TestWebSessions(t *testing.T) {
 		link, late := stranger.link(v3, "kitchen", api.Viewer), stranger.link(v3, "late", api.Admin)
 		viewer, operator := stranger.login(link), stranger.login(stranger.link(v3, "desk", api.Operator))
 		stranger.want("login", link, 410, "used already")
+		reloaded := stranger.link(v3, "phone", api.Viewer)
+		phone := stranger.with("Relevo-Browser", "made up by the phone")
+		phone.login(reloaded)
+		stranger.with("Relevo-Browser", "another").want("login", reloaded, 410, "used already")
+		phone.login(reloaded).want("status", "", 200, "")
 		for _, question := range []string{"status", "members", "services", "health", "health/day", "history", "history/events", "explain?term=1", "audit"} {
 			viewer.want(question, "", 200, "")
 			stranger.want(question, "", 401, "")

@@ -129,6 +129,9 @@ func (b *Browser) Type(name, text string) {
 	}
 }
 
+// ArrowDown presses that key.
+func (b *Browser) ArrowDown() { b.key("ArrowDown", 40, "") }
+
 func (b *Browser) key(name string, code int, text string) {
 	for _, event := range []string{"keyDown", "keyUp"} {
 		b.Call("Input.dispatchKeyEvent", params{"type": event, "key": name, "windowsVirtualKeyCode": code, "text": text}, nil)

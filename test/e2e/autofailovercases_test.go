@@ -167,7 +167,7 @@ func (l *autoLab) dropCard(t *testing.T) {
 
 func (l *autoLab) loseReadOnlyCard(t *testing.T) {
 	r := l.waitArmed(t)
-	r.master.repeat(t, "volume copy wiki --auto-failover=false", afterOutage)
+	r.master.repeat(t, "volume copy wiki --auto-failover=false --every 1h", afterOutage)
 	r.host.waitPrints(t, "ls /run/relevo/volume-leases || echo gone", "gone")
 	ok(t, r.host.CardFails())
 	r.master.waitPrints(t, "relevo status | tr -s ' \n' ' '", "`sudo relevo lost "+r.host.Name+"`")

@@ -77,7 +77,7 @@ func newAutoBench(t *testing.T) *autoBench {
 	a.db.count(t)
 	a.sql(t, "alter system set max_wal_size = '64MB'") // else the log would be as large as the data
 	a.sql(t, "select pg_reload_conf()")
-	a.console.repeat(t, "volume protect shop -y --on n4 --copy-on n2", whileVolumeIsBusy, whileHostIsAway)
+	a.console.repeat(t, "volume protect shop -y --every 1h --on n4 --copy-on n2", whileVolumeIsBusy, whileHostIsAway)
 	a.console.repeat(t, "volume protect shop -y --auto-failover", whileVolumeIsBusy, whileHostIsAway)
 	return a
 }

@@ -19,7 +19,7 @@ func (b *bench) volumes(p func(string, ...any)) {
 		console := c.nodes[3]
 		c.waitWiki(t, "")
 		c.nodes[1].must(t, fmt.Sprintf("cd %s/*media-wiki-0; head -c %d /dev/urandom >large", storagePath, megabytes*1_000_000))
-		console.types(t, "volume protect wiki -y --copy-on n3", 0)
+		console.types(t, "volume protect wiki -y --every 1h --copy-on n3", 0)
 		for round := range 3 {
 			on, other := c.nodes[1+round%2], c.nodes[2-round%2]
 			if round > 0 {

@@ -86,7 +86,7 @@ func (s *shop) protectSpread(t *testing.T) {
 	if db == web {
 		t.Fatalf("the scheduler has put both claims on %s", db)
 	}
-	s.underWrites(t, "volume protect shop -y", "uploads from "+web+" to "+db, "are on "+db)
+	s.underWrites(t, "volume protect shop -y --every 1h", "uploads from "+web+" to "+db, "are on "+db)
 	s.waitShopProtected(t, 2)
 	s.check(t)
 }

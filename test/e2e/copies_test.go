@@ -107,7 +107,7 @@ cp -a --attributes-only `+dir+"/data.new/media-wiki-0/pictures/. .; "+then)
 	n3.waitPrints(t, countTraces, "1 traces")
 	n4.repeat(t, "volume unprotect wiki -y", afterOutage)
 	n3.waitPrints(t, countTraces, "0 traces")
-	n4.repeat(t, "volume protect wiki -y --copy-on n2", afterOutage)
+	n4.repeat(t, "volume protect wiki -y --every 1h --copy-on n2", afterOutage)
 	// n2 still has its copy, and a trace begins only when a large file differs from that.
 	n3.must(t, "echo more >>"+wikiMedia+"/db")
 	n4.repeat(t, "volume copy wiki", afterOutage)

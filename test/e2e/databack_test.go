@@ -91,8 +91,7 @@ func (l dataLab) restoreOnPage(t *testing.T) {
 		}
 	}
 	t.Logf("%s is chosen among %+v", choice.Name, plan.Copies)
-	page.Press("Volumes")
-	page.Wait(`document.querySelectorAll('.app details').forEach(e => e.open = true) ?? document.querySelector('[aria-label="Restore: wiki"]')`)
+	openService(page, "wiki")
 	page.Press("Restore: wiki")
 	page.Wait("document.querySelector('dialog[open] select')")
 	page.Eval(fmt.Sprintf(`(e => { e.value = %q; e.dispatchEvent(new Event('change', {bubbles: true})) })(document.querySelector('dialog[open] select'))`, choice.Name))

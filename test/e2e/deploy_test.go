@@ -106,6 +106,14 @@ func (c *bareCluster) openPage(t *testing.T, n *node) *browser.Browser {
 	return b
 }
 
+// openService opens the line of a service, which has its buttons.
+func openService(b *browser.Browser, title string) {
+	b.Press("Services")
+	b.Wait("[...document.querySelectorAll('.head button')].some(e => e.textContent == '" + title + "')")
+	b.Press(title)
+	b.Wait("document.querySelector('.head [aria-expanded=true]')")
+}
+
 func (c *bareCluster) deployOnPage(t *testing.T, n *node) *browser.Browser {
 	b := c.openPage(t, n)
 	b.See("sudo relevo deploy k3s")

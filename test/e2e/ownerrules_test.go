@@ -61,7 +61,7 @@ func (c *bareCluster) pullUnderQuotas(t *testing.T) {
 		c.waitObject(t, step.path+"/"+name, step.counted, true)
 		events := "/api/v1/namespaces/" + step.namespace + "/events"
 		c.kubeDo(t, http.MethodDelete, events, "")
-		out, err := c.nodes[0].Script(within(t, 5*time.Minute), "relevo volume protect wiki -y --copy-on "+step.target+" 2>&1")
+		out, err := c.nodes[0].Script(within(t, 5*time.Minute), "relevo volume protect wiki -y --every 1h --copy-on "+step.target+" 2>&1")
 		if err != nil || strings.Contains(out, "has not fetched") {
 			t.Errorf("with %s: %v\n%s", step.spec, err, out)
 		}

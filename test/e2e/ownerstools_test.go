@@ -140,7 +140,7 @@ func (o *homeOwner) protectBesideBackup() {
 	n1.must(o.t, "rm -f /etc/systemd/system/relevo-step@.service.d/pi.conf; systemctl daemon-reload")
 	ok(o.t, n1.WriteFile(o.t.Context(), "/root/watch-old-paths", []byte(watchOldPaths), 0o644))
 	n1.must(o.t, "systemd-run --unit watch-old-paths sh /root/watch-old-paths")
-	o.console().types(o.t, "volume protect default/vaultwarden --yes --copy-on n2", 0)
+	o.console().types(o.t, "volume protect default/vaultwarden --yes --every 1h --copy-on n2", 0)
 	n1.must(o.t, "systemctl is-active watch-old-paths; systemctl stop watch-old-paths")
 	o.write(o.t, "protected", ownVault)
 	o.checkBackup("n1", ownedExcept(ownJellyfin, ownNodeRED)...)
@@ -154,7 +154,7 @@ func (o *homeOwner) editBackupServer() {
 	o.console().types(o.t, "volume protect docs --yes", 1, "deployment/server in ops would", "--accept-backup-gap")
 	o.applyBackupServer(`"mountPropagation": "HostToContainer",`)
 	o.waitProblem(api.CodeVolumeBackup)
-	o.console().types(o.t, "volume protect docs --yes --copy-on n2", 0)
+	o.console().types(o.t, "volume protect docs --yes --every 1h --copy-on n2", 0)
 	o.write(o.t, "protected", ownWiki)
 	o.node("n1").must(o.t, readByServer+" | grep '"+o.texts[ownWiki]+"'")
 }

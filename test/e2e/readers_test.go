@@ -169,7 +169,7 @@ func TestReaders(t *testing.T) {
 	r := readers{console: n3, voter: n3, page: c.openPage(t, n3)}
 	r.page.See("is the master")
 	r.follow(t, "an unprotected volume", lists(api.CodeVolumeUnprotected))
-	n3.repeat(t, "volume protect wiki -y --copy-on n3", whileVolumeIsBusy, whileHostIsAway)
+	n3.repeat(t, "volume protect wiki -y --every 1h --copy-on n3", whileVolumeIsBusy, whileHostIsAway)
 	r.follow(t, "a sound cluster", isWell)
 
 	powerCut := func(n *node, expected func(api.Status) bool) {

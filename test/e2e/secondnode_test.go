@@ -22,7 +22,7 @@ func TestSecondNode(t *testing.T) {
 	l := newAutoWiki(t, hosts.Options{}, longLease)
 	n2, owner := l.nodes[1], l.voter()
 	n2.writeWiki(t, storagePath, "first")
-	owner.types(t, "volume protect wiki -y --copy-on n3", 0)
+	owner.types(t, "volume protect wiki -y --every 1h --copy-on n3", 0)
 	n2.must(t, "hostnamectl set-hostname raspberrypi; systemctl restart k3s-agent")
 
 	var advice string

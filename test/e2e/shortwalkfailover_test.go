@@ -84,9 +84,10 @@ func (w *walkLab) loseMaster(t *testing.T) {
 
 	master.writeWiki(t, wikiData, "copied")
 	written := time.Now()
-	b.Press("Volumes")
+	openService(b, "wiki")
 	b.See("pages-wiki-0")
-	b.See("Runs on " + master.Name + ". Last copy:")
+	b.See("Runs on " + master.Name + ".")
+	b.See("Copied every 1 hour. Last copy:")
 	b.Inspect("walk-volumes")
 	b.Press("Restore: wiki")
 	b.Wait("document.querySelectorAll('dialog select[name=copy] option').length > 1")
@@ -108,7 +109,7 @@ func (w *walkLab) loseMaster(t *testing.T) {
 	readers{console: console, voter: console, page: b, off: []string{master.Name}}.follow(t, "the failover", func(s api.Status) bool {
 		return s.Master.ServesAPI() && lists(api.CodeWorkloadsDown)(s)
 	})
-	b.Press("Volumes")
+	b.Press("Services") // The wiki's line is still open.
 	w.waitK3sServer(standby)
 	w.swapCandidates()
 	console.waitPod(t, "single-", standby.Name)

@@ -83,7 +83,7 @@ func (w *walkLab) needServices(t *testing.T, on, second *node) {
 		w.createWiki(t, on, false)
 		w.waitWiki(t, "")
 		on.writeWiki(t, storagePath, "first")
-		w.console.repeat(t, "volume protect wiki -y --copy-on "+second.Name, whileVolumeIsBusy, whileHostIsAway)
+		w.console.repeat(t, "volume protect wiki -y --every 1h --copy-on "+second.Name, whileVolumeIsBusy, whileHostIsAway)
 		w.console.repeat(t, "volume copy wiki", whileVolumeIsBusy) // so that a restore has a choice
 		w.hasWiki = true
 	}

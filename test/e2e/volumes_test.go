@@ -119,7 +119,7 @@ func (c *cluster) protectAndMoveWiki(t *testing.T, console, from, to *node) {
 	before := c.wikiContainer(t)
 	from.startMirrorContainer(t)
 	defer from.must(t, "systemctl stop mirror-container")
-	console.types(t, "volume protect Wiki -y --copy-on "+to.Name, 0, "old, on "+to.Name)
+	console.types(t, "volume protect Wiki -y --every 1h --copy-on "+to.Name, 0, "old, on "+to.Name)
 	console.changesNothing(t, "volume protect Wiki --copy-on "+to.Name)
 	console.types(t, "volume", 0, "kB yes")
 	to.must(t, "grep first "+path.Dir(wikiData)+"/copies/*/data/media-wiki-0/text")
@@ -196,7 +196,7 @@ func (c *cluster) gatherAndRestoreWiki(t *testing.T) {
 	c.kubeDo(t, http.MethodPost, wikiPath+"/persistentvolumeclaims", `{"metadata": {"name": "rows-wiki-0"}, "spec": `+wikiClaim+`}`)
 	c.kubeDo(t, http.MethodPost, "/apis/apps/v1/namespaces/wiki/deployments", fmt.Sprintf(counterManifest, hosts.Busybox))
 	n3.waitPrints(t, "cat "+storagePath+"/*rows-wiki-0/starts", "start")
-	n4.types(t, "volume protect wiki -y --on n3 --copy-on n2", 0, "Moves", "are on n3", "old, on n2")
+	n4.types(t, "volume protect wiki -y --every 1h --on n3 --copy-on n2", 0, "Moves", "are on n3", "old, on n2")
 	c.waitWiki(t, "returned")
 	n3.must(t, "test -s /run/relevo/steps/eviction.json") // Its kubelet has told its thresholds.
 

@@ -36,7 +36,7 @@ var sampleServices = []sampleService{
 	{"homepage", "deployments", sampleScratch, "", api.OutcomeReplaced},
 	{"vaultwarden", "deployments", sampleClaim, "--auto-failover --copy-on n2", api.OutcomeMoves},
 	{"kuma", "statefulsets", sampleClaim, "--auto-failover --copy-on n3", api.OutcomeMoves},
-	{"hass", "deployments", sampleClaim, "--copy-on n2", api.OutcomeWaits},
+	{"hass", "deployments", sampleClaim, "--every 1h --copy-on n2", api.OutcomeWaits},
 	{"redis", "statefulsets", sampleScratch, "", api.OutcomeWaits},
 	{"grafana", "deployments", sampleClaim, "", api.OutcomeDataLost},
 	{"photos", "statefulsets", sampleClaim, "", api.OutcomeDataLost},

@@ -58,7 +58,7 @@ func planOf(o api.Order) *api.AppPlan {
 		p.Board = o.App.On
 	}
 	if o.App.Port == 80 {
-		p.Obstacles = []string{"the port 80 is no node port " + markup}
+		p.Obstacles = []string{"the port 80 is no node port " + markup, "leave --port out, or type `relevo app install --port 0`"}
 	}
 	switch o.Verb {
 	case api.VerbAppInstall:
@@ -194,7 +194,7 @@ func TestPageInstallsAndBringsBack(t *testing.T) {
 	s.Inspect("apps-lost")
 	s.Press("Yes, pi1 is off")
 	s.ordered("lost pi1 null")
-	s.See("pi1 counts as off")
+	s.Wait("document.querySelector('dialog .badge')")
 	s.Press("Close")
 	a.Board, a.CameBack = "pi2", &api.AppReturn{At: time.Now().Add(-2 * time.Minute), From: "pi1", Copied: time.Now().Add(-1350 * time.Second)}
 	s.set(a)
@@ -226,6 +226,7 @@ func TestPageOrdersApplications(t *testing.T) {
 	s.Type("Show it in Cloudy", " ")
 	s.Press("Install")
 	s.See("the port 80 is no node port " + markup)
+	s.See("leave “Port” out, or type relevo app install --port 0")
 	s.Inspect("apps-obstacle")
 	s.Eval("document.querySelector('[name=port]').value = 30099")
 	s.Press("Plan again")
@@ -265,7 +266,7 @@ func TestPageOrdersApplications(t *testing.T) {
 	}
 	s.Press("Copy now: Wiki")
 	s.See("There is nothing to do.")
-	s.has("dialog button", "Close")
+	s.has("dialog button", "Plan again,Cancel")
 }
 
 func TestPageOfApplications(t *testing.T) {
@@ -329,6 +330,7 @@ func TestPageOfHTTPS(t *testing.T) {
 	s := openShop(t, offered, plain, secure)
 	s.Press("Applications")
 	s.See("A browser warns until")
+	s.has(".view > .quiet", "Without encryption: \u2068Wiki\u2069. Others in this network could read what you send there, passwords too.")
 	s.has("#app-pad a[href='ca.crt'], #app-wiki a[href='ca.crt']", "Certificate for this device")
 	s.has("#app-pad details button", "Stop,Copy now,Automatic failover,Move,Remove,Delete data")
 

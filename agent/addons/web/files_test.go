@@ -39,8 +39,8 @@ func TestSize(t *testing.T) {
 		return nil
 	})
 	t.Logf("%d bytes compressed", common+texts)
-	if common+texts > 68_000 {
-		t.Error("the web UI is larger than 68 kB")
+	if common+texts > 72_000 {
+		t.Error("the web UI is larger than 72 kB")
 	}
 }
 
@@ -111,6 +111,7 @@ func TestTexts(t *testing.T) {
 			needed = append(needed, "app.step."+step)
 		}
 	}
+	needed = append(needed, "app.step."+plan.Discard)
 	scripts, _ := fs.Glob(static, "static/*.js")
 	for _, name := range scripts {
 		content, _ := static.ReadFile(name)

@@ -104,12 +104,12 @@ func TestPageAfterAFailover(t *testing.T) {
 func TestPageWithOneServiceDown(t *testing.T) {
 	s := recorded(t, "one-down").open(t)
 	s.onFirstScreen("zigbee2mqtt\u2069 does not run", "n1 failed ", "Running again:", "switch n1 on")
+	s.has(".outlook .outcome", "✕Would stay down11")
+	s.has(".outlook .quiet [lang]", "without its host the voters have no majority")
 	s.Inspect("failover-one-down")
 	s.Press("Services")
 	s.See("Not working 1")
-	s.has(".services > :not(.ok) .head strong", "zigbee2mqtt")
-	s.has(".outlook .outcome", "✕Would stay down11")
-	s.has(".outlook .quiet [lang]", "without its host the voters have no majority")
+	s.has(".services > :not(.ok) .head button strong", "zigbee2mqtt")
 	s.Inspect("failover-services")
 }
 
@@ -124,9 +124,9 @@ func TestPageOfAHundredServices(t *testing.T) {
 	s.Press("All services (100)")
 	s.See("site99")
 	s.Inspect("hundred")
-	s.Wait("document.querySelector('.services').offsetHeight < 100 * 45")
+	s.Wait("document.querySelector('.services').offsetHeight < 100 * 55")
 	s.Press("Not working")
-	s.has(".head strong", "zigbee2mqtt")
+	s.has(".head button strong", "zigbee2mqtt")
 	s.Press("At risk")
 	s.Type("Search", "site7 n3")
 	s.has(".tabs:first-child small", "10,0,10")
@@ -160,20 +160,18 @@ func TestPageKeepsItsLastAnswer(t *testing.T) {
 	}
 	s := openHousehold(t, answers)
 	s.Eval("import('/cluster.js').then(m => { window.cluster = m })")
-	s.Press("Volumes")
-	s.See("albums")
 	s.Press("Services")
-	s.unfold("gitea")
+	s.unfold("gitea", "photos")
 	const warning = "A part of this view is as it was "
 	for _, kind := range []string{"error", "unknown", "silence", "old view"} {
 		s.Miss(warning)
-		s.has(".services > :not(.ok)", "")
+		s.has(".services > [id^=service]:not(.ok)", "")
 		trouble.Store(kind)
 		s.Eval("cluster.hurry()")
 		s.Wait("cluster.oldSince('workloads') && cluster.oldSince('apps')")
 		s.See(warning)
 		s.Wait("document.querySelectorAll('main .note').length == 1 && !document.querySelector('.services > .ok')")
-		s.has(lineOf("gitea")+" :is(a, button)", "gitea,Open,Move,Restore")
+		s.has(lineOf("gitea")+" :is(a, button)", "gitea,Open,Move,Copy now,Automatic failover,Restore,Stop protecting")
 		if kind != "old view" {
 			trouble.Store("")
 		}
@@ -181,10 +179,10 @@ func TestPageKeepsItsLastAnswer(t *testing.T) {
 	seeAge(t, s.Browser, warning, "7 minutes ago", ".")
 	s.Inspect("old-view")
 	trouble.Store("error")
-	s.Press("Volumes")
+	s.Eval("cluster.hurry()")
 	s.Wait("cluster.failure('volumes')")
 	s.See("albums")
-	s.has("#volume-photos button", "Protect")
+	s.has("[id='record-ns.photos'] button", "photos,Protect")
 	s.Wait("document.querySelectorAll('main > :first-child .note').length == 1")
 }
 

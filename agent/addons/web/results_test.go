@@ -47,7 +47,7 @@ func TestPageFollowsASwitchover(t *testing.T) {
 	answers, _ := household()
 	plan := api.Plan{From: "pi1", To: "pi2", Possible: true, Checks: []api.Finding{}}
 	term := uint64(1)
-	c := openChanging(t, answers, func(api.Order) api.Done { return api.Done{Term: term, Plan: new(plan)} })
+	c := openChanging(t, answers, func(api.Order) api.Done { return api.Done{Term: term, Plan: new(plan), Text: "it has begun"} })
 	for _, end := range []struct{ master, badge, text string }{{"pi1", "Failed", "pi2 did not take over"}, {"pi2", "Done", "pi2 is the master, and"}} {
 		c.Press("Switch over")
 		c.Press("Make pi2 the master")
@@ -60,6 +60,7 @@ func TestPageFollowsASwitchover(t *testing.T) {
 		})
 		c.See(end.text)
 		c.has("dialog .badge", end.badge)
+		c.Miss("it has begun")
 		c.Press("Close")
 	}
 
@@ -108,9 +109,10 @@ func TestPageFollowsTheServicesOfALostHost(t *testing.T) {
 	c.seesNoEnglish(":is(.edge, .services)")
 	c.Wait("document.querySelectorAll('li.edge').length == 2 && /one finding.*another finding/.test(document.body.textContent)")
 	c.Inspect("outage-es")
-	c.Press("Volúmenes")
-	c.See("Su placa, pi3, no responde.")
-	c.seesNoEnglish(".volumes")
+	c.Press("Servicios")
+	c.unfold("home-assistant")
+	c.See("Enciende pi3.")
+	c.seesNoEnglish(".services")
 
 	c.speak("en")
 	c.Press("The host is off: pi3")
@@ -139,9 +141,10 @@ func TestPageOffersTheWayBackToAHostPath(t *testing.T) {
 }
 
 func TestPageOffersTheChoiceAfterAFailover(t *testing.T) {
-	answers, _ := household()
+	answers, named := household()
 	photos, wiki := api.ServiceApp("photos", "photos"), api.NamespaceApp("wiki")
 	status := answers["status"].(api.Status)
+	*named["gitea"] = api.WorkloadStatus{Namespace: "default", Name: "photos", Title: "photos", Kind: "Deployment", App: photos, State: api.WorkloadRunning}
 	status.Workloads.Titles = []api.RecordTitle{{Name: photos, Title: api.AppTitle(photos)}}
 	status.Workloads.Losses = []api.Loss{
 		{App: photos, Host: "pi3", Copy: "pi3/aside-1", Copied: time.Now().Add(-time.Hour), Moved: time.Now().Add(-58 * time.Minute)},
@@ -178,11 +181,13 @@ func TestPageOffersTheChoiceAfterAFailover(t *testing.T) {
 	c.change(func() { c.status.Workloads.Losses[1].Host = "pi2" }) // Another loss, which the dialog has not shown.
 	c.See("this plan no longer holds")
 	c.Press("Close")
-	c.Press("Volumes")
+	c.Press("Services")
+	c.unfold("photos")
+	c.has(lineOf("photos")+".warning .head .badge", "running,choose between two versions of its data")
 	c.See("It lacks its last writes on pi3.")
-	c.has(".volumes h2", "photos")
-	c.seesNoEnglish(".volumes")
-	c.Inspect("choice-volumes")
+	c.Miss("Data that no service uses")
+	c.seesNoEnglish(".services")
+	c.Inspect("choice-services")
 }
 
 func TestPageShowsThePresentSettings(t *testing.T) {

@@ -24,7 +24,7 @@ func household() (map[string]any, map[string]*api.WorkloadStatus) {
 			Hosts: strings.Fields(hosts), URL: "http://" + name + ".home.arpa/", Forecast: f}
 		if f.To != "" {
 			w.App = api.ServiceApp(w.Namespace, name)
-			records = append(records, api.App{Name: w.App, State: api.AppRunning, Board: hosts, CopyBoard: f.To, Copied: copied})
+			records = append(records, api.App{Name: w.App, State: api.AppRunning, Board: hosts, CopyBoard: f.To, Copied: copied, Settings: &api.AppSpec{Every: "1m"}})
 		}
 		list = append(list, w)
 	}
@@ -68,10 +68,11 @@ func protectionOf(o api.Order) *api.ProtectionPlan {
 	wiki := api.ServicePlan{Title: "wiki", Action: api.ProtectCopy, Outcome: api.OutcomeWaits, CopyHost: "pi2", Price: []string{pause, "its pods restart once"}}
 	zigbee := api.ServicePlan{Title: "zigbee2mqtt", Action: api.ProtectNothing, Outcome: api.OutcomeStaysDown,
 		Edit: &api.Edit{Code: api.EditDevice, Text: markup, Commands: []string{"kubectl edit deployment zigbee2mqtt"}}}
+	protected := api.ServicePlan{Title: "home-assistant", Action: api.ProtectNothing, Outcome: api.OutcomeWaits, Why: "it has its copies"}
 	if !o.DryRun {
 		wiki = api.ServicePlan{Title: "wiki", Action: api.ProtectRefused, Why: "its plan has changed"}
 	}
-	plans := map[string][]api.ServicePlan{"": {grafana, wiki, zigbee}, "default/grafana": {grafana}, "default/zigbee2mqtt": {zigbee}}
+	plans := map[string][]api.ServicePlan{"": {grafana, wiki, zigbee, protected}, "default/grafana": {grafana}, "default/zigbee2mqtt": {zigbee}}
 	return &api.ProtectionPlan{Digest: "d", LeastWait: 25, Services: plans[o.To]}
 }
 
@@ -121,7 +122,7 @@ func TestPageOfServices(t *testing.T) {
 	s.unfold("grafana", "zigbee2mqtt", "jellyfin", "gitea")
 	s.See("Restore")
 	s.Wait("/grafana.*vaultwarden.*Parts of Kubernetes.*relevo on pi1/s.test(document.body.innerText)")
-	s.Wait("!document.querySelector('.sides').firstChild.innerText.includes('coredns')")
+	s.Miss("coredns")
 	s.has(lineOf("grafana")+" .outcome.critical", "✕Would lose data")
 	s.has(lineOf("jellyfin")+" .outcome.warning", "!Would be replaced after 6 min")
 	s.has(lineOf("gitea")+" .outcome.ok", "✓Would move automatically")
@@ -131,6 +132,7 @@ func TestPageOfServices(t *testing.T) {
 	s.Press("Protect all")
 	s.See("Copies on pi1 (42 MB)")
 	s.has("dialog .bullets li", "its pods pause for a moment at each copy,\u2068wiki\u2069: its pods restart once")
+	s.has("dialog h3", "grafana,wiki,zigbee2mqtt")
 	s.Inspect("household-protect")
 	s.Press("Protect")
 	s.ordered("workloads-protect  null")
@@ -150,15 +152,15 @@ func TestPageOfServices(t *testing.T) {
 	s.Press("Restore: gitea")
 	s.confirm("Restore", "app-restore ns.default.gitea {}")
 	s.Type("Search", "VAULT")
-	s.has(".head strong", "vaultwarden")
+	s.has(".head button strong", "vaultwarden")
 
 	for _, c := range []struct {
 		role           api.AccessRole
 		language, want string
 	}{
 		{api.Viewer, "en", "grafana,Open,gitea,Open"},
-		{api.Operator, "ca", "grafana,Obre,gitea,Obre,Trasllada"},
-		{api.Admin, "es", "grafana,Abrir,Proteger,gitea,Abrir,Trasladar,Restaurar"},
+		{api.Operator, "ca", "grafana,Obre,gitea,Obre,Trasllada,Copia ara,Relleu automàtic"},
+		{api.Admin, "es", "grafana,Abrir,Proteger,gitea,Abrir,Trasladar,Copiar ahora,Relevo automático,Restaurar,Dejar de proteger"},
 	} {
 		s.change(func() { s.role = c.role })
 		s.Call("Emulation.setUserAgentOverride", map[string]any{"userAgent": "test", "acceptLanguage": c.language}, nil)
@@ -211,8 +213,6 @@ func TestPageOfServicesInTrouble(t *testing.T) {
 	named["jellyfin"].Title = markup
 	named["jellyfin"].URL = "javascript:alert(1)//http://"
 	named["jellyfin"].App = named["gitea"].App
-	named["vaultwarden"].Kind = "StatefulSet"
-	named["vaultwarden"].Desired = 2
 	s := openHousehold(t, answers)
 	for _, view := range []string{"Overview", "Services"} {
 		s.Press(view)
@@ -223,12 +223,11 @@ func TestPageOfServicesInTrouble(t *testing.T) {
 		s.See(markup)
 		s.Wait("!document.querySelector('main img, a[href^=javascript]')")
 	}
-	s.has(".services > .critical .head strong", "grafana,home-assistant,homepage")
+	s.has(".services > .critical .head button strong", "grafana,home-assistant,homepage")
 	s.Eval("import('/cluster.js').then(m => { window.cluster = m })")
 	s.Wait("cluster.known.apps")
-	s.unfold("home-assistant", "gitea", "vaultwarden")
+	s.unfold("home-assistant", "gitea")
 	s.has(lineOf("home-assistant")+" :is(a, button)", "home-assistant,The host is off")
-	s.has("#service-StatefulSet-default_vaultwarden :is(a, button)", "vaultwarden,Open,Data of each replica")
 	s.Inspect("household-trouble")
 	s.Press("Restore: gitea")
 	s.See("This also affects \u2068" + markup)
@@ -256,25 +255,13 @@ func TestPageOfServicesInTrouble(t *testing.T) {
 	s.ordered("remove pi3 null")
 }
 
-func TestPageOfRecordsInOneNamespace(t *testing.T) {
+func TestPageAdvisesOnRecordsInOneNamespace(t *testing.T) {
 	answers, _ := household()
 	gitea := api.ServiceApp("default", "gitea")
-	answers["volumes"] = api.Volumes{Volumes: []api.Volume{
-		{Namespace: "default", Claim: "repositories", App: gitea, Service: gitea, Protected: true},
-		{Namespace: "default", Claim: "dashboards", Service: api.ServiceApp("default", "grafana")},
-		{Namespace: "wiki", Claim: "pages", Service: api.ServiceApp("wiki", "wiki")},
-	}}
 	status := answers["status"].(api.Status)
 	status.Problems = []api.Problem{{Code: api.CodeAppCopy, Values: api.Values{Name: gitea}}, {Code: api.CodeVolumeUnprotected, Values: api.Values{Name: "wiki"}}}
 	answers["status"] = status
 	s := openHousehold(t, answers)
 	s.See("has no recent copy")
 	s.has(".edge :is(.copy code, .row > button)", "sudo relevo volume copy default/gitea,Protect all,sudo relevo volume unprotect wiki --keep-services")
-	s.Press("Volumes")
-	s.See("dashboards")
-	s.has(".volumes :is(h2, tbody th bdi)", "default/gitea,repositories,default/grafana,dashboards,default/home-assistant,default/vaultwarden,wiki,pages")
-	s.Press("Move: default/gitea")
-	s.confirm("Move", "app-move ns.default.gitea {}")
-	s.Press("Protect: default/grafana")
-	s.confirm("Protect", "volume-protect ns.default.grafana {}")
 }

@@ -1,7 +1,6 @@
 package web
 
 import (
-	"context"
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/sha256"
@@ -165,74 +164,4 @@ func setCookie(w http.ResponseWriter, value string, lasts time.Duration) {
 		seconds = -1
 	}
 	http.SetCookie(w, &http.Cookie{Name: cookieName, Value: value, Path: "/", MaxAge: seconds, HttpOnly: true, Secure: true, SameSite: http.SameSiteStrictMode})
-}
-
-// login turns the code of a link into a session.
-func (s *Server) login(w http.ResponseWriter, r *http.Request) {
-	var in api.Login
-	if !allowed(w, s.strangers) || !decode(w, r, &in) {
-		return
-	}
-	pub, key, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		fail(w, http.StatusInternalServerError, err.Error())
-		return
-	}
-	made, err := s.cfg.Agent.Session(r.Context(), api.Login{Code: in.Code, PublicKey: pub})
-	if err != nil {
-		code := http.StatusServiceUnavailable
-		if api.FailureOf(err) == api.FailureLoginOver {
-			code = http.StatusGone
-		}
-		fail(w, code, err.Error())
-		return
-	}
-	s.cfg.Log.Info("a browser has logged in", "access", made.Access.Name, "role", made.Access.Role, "from", r.RemoteAddr)
-	s.revokeReplaced(r, made.Access.Name)
-	c := split(key, made.Certificate)
-	setCookie(w, c.cookie, made.Access.Expires.Sub(made.Access.Created)) // both by the arbiter's clock
-	answer(w, http.StatusOK, struct {
-		api.Access
-		Half string `json:"half"`
-	}{made.Access, c.half})
-}
-
-// revokeReplaced revokes the access that a browser has had until its new login, if any. Nobody could use it again, and
-// it would count towards the cluster's limit until it expires.
-func (s *Server) revokeReplaced(r *http.Request, successor string) {
-	cookie, err := r.Cookie(cookieName)
-	if err != nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), questionLimit)
-	defer cancel()
-	st, err := s.identity.current(ctx)
-	if err != nil {
-		s.cfg.Log.Warn("cannot revoke the former access of a browser: see `relevo access list`", "err", err)
-		return
-	}
-	access, agent, err := s.connect(credentials{cookie.Value, r.Header.Get(halfHeader)}, st)
-	if err != nil { // It had no valid one.
-		return
-	}
-	defer agent.Close()
-	if access.Name == successor { // A name is free only when its access has ended.
-		return
-	}
-	if _, err := agent.Logout(ctx); err != nil {
-		s.cfg.Log.Warn("cannot revoke the former access of a browser: see `relevo access list`", "access", access.Name, "err", err)
-	}
-}
-
-// logout makes the browser forget its access, and revokes that. Without a quorum only the first can be done.
-func (s *Server) logout(w http.ResponseWriter, r *http.Request, x *session) {
-	setCookie(w, "", 0)
-	ctx, cancel := context.WithTimeout(r.Context(), questionLimit)
-	defer cancel()
-	done, err := x.agent.Logout(ctx)
-	if err != nil {
-		fail(w, http.StatusBadGateway, err.Error())
-		return
-	}
-	answer(w, http.StatusOK, done)
 }

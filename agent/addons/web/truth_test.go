@@ -144,3 +144,35 @@ func TestPageFollowsABackup(t *testing.T) {
 	c.Miss("Back up now")
 	c.Inspect("backup-missing")
 }
+
+// TestPageWithoutAMasterSaysEachThingOnce has a standby that lacks writes of the lost master, and then a takeover.
+func TestPageWithoutAMasterSaysEachThingOnce(t *testing.T) {
+	answers, _ := household()
+	c := openChanging(t, answers, func(api.Order) api.Done { return api.Done{} })
+	c.change(func() {
+		c.status.Master = &api.Master{Node: "pi1", State: api.MasterUnknown}
+		c.status.Problems = []api.Problem{
+			{Code: api.CodeMasterSilent, Case: api.CaseBehind, Severity: api.Critical, Values: api.Values{Node: "pi1", Other: "pi2"}},
+			{Code: api.CodeNoFailoverUnready, Case: api.CaseBehind, Severity: api.Critical, Values: api.Values{Node: "pi2", Other: "pi2"}},
+			{Code: api.CodeStandbyUnready, Case: api.CaseBehind, Values: api.Values{Node: "pi2", Other: "pi2"}},
+			{Code: api.CodeNoFailoverSwitchOn, Severity: api.Critical, Values: api.Values{Node: "pi1, pi3"}},
+		}
+	})
+	c.See("The master, pi1, does not answer.")
+	c.has("h1", "Waiting for pi1, so that no write is lost.")
+	if n := c.Eval("document.body.innerText.split('What to do:').length - 1"); n != "1" {
+		t.Errorf("the page advises %s times", n)
+	}
+	c.Inspect("awaits")
+
+	c.change(func() {
+		c.status.Master = &api.Master{Node: "pi2", State: api.MasterStarting}
+		c.status.Problems = []api.Problem{
+			{Code: api.CodeMasterChanging, Passes: true, Values: api.Values{Node: "pi2"}},
+			{Code: api.CodeBoardLost, Values: api.Values{Node: "pi1"}},
+		}
+	})
+	c.See("Wait a little")
+	c.has("section:has([data-codes=master-changing]) > h2", "Under way")
+	c.has("section:has([data-codes=board-lost]) > h2", "Needs a person")
+}

@@ -26,63 +26,64 @@ func takeOrders(answers map[string]any, reply func(api.Order) api.Done) chan api
 	return orders
 }
 
-// TestPageOfVolumes has the states that TestShortWalks does not reach.
+// TestPageOfVolumes has the data of replicas, and data that no service uses.
 func TestPageOfVolumes(t *testing.T) {
-	bytes, copied := int64(1_250_000_000), time.Now().Add(-12*time.Minute)
-	namespaces := []api.App{
-		{Name: "ns.wiki", State: api.AppRunning, Board: "pi1", Folder: "/data", CopyBoard: "pi2", Copied: copied,
-			CopyInterval: 60, AutoFailover: &api.AutoFailover{Ready: true, Wait: 25}, Settings: &api.AppSpec{AutoFailover: new(true)}},
-		{Name: "ns.blog", State: api.AppRunning, Board: "pi1", Folder: "/data", CopyBoard: "pi2", Copied: copied},
-		{Name: "ns.shop", State: api.AppWorking, Board: "pi2", Work: &api.AppWork{Verb: api.VerbAppMove, Step: "copy", Done: 1, Steps: 5}},
-	}
-	answers := crowd(3, 7)
-	answers["login"] = api.Access{Name: "tablet", Role: api.Admin}
-	answers["apps"] = api.Apps{Namespaces: namespaces}
-	answers["volumes"] = api.Volumes{Namespaces: namespaces, Volumes: []api.Volume{
-		{Namespace: "photos", Claim: markup, Host: "pi3", Bytes: &bytes, AtLeast: true}, {Namespace: "scratch", Claim: "cache", Accepted: true},
-		{Namespace: "wiki", Claim: "pages-wiki-0", Host: "pi1", Bytes: &bytes, Managed: true, Protected: true}, {Namespace: "wiki", Claim: "new", Host: "pi1"}}}
-	orders := takeOrders(answers, func(o api.Order) api.Done {
-		return api.Done{App: &api.AppPlan{Name: o.To, Steps: []string{"copy"}, Digest: "d", Copies: []api.AppCopy{{Name: "pi2/7", At: copied}}}}
-	})
-	b, _, _ := open(t, answers)
-	b.Press("Volumes")
-	b.Wait(`/pages-wiki-0\s+pi1\s+1.3 GB/.test(document.body.innerText)`)
-	seeAge(t, b, "Last copy: ", "12 minutes ago", ", on pi2.")
-	b.See("It fails over by itself after 25 s, and is copied every 60 s while it changes.")
-	b.Inspect("volumes")
-	for _, c := range []struct {
-		button, namespace, field, value string
-		verb                            api.Verb
-	}{
-		{"Protect", "photos", "copy_on", "pi2", api.VerbVolumeProtect},
-		{"Move", "wiki", "on", "pi3", api.VerbAppMove},
-		{"Restore", "wiki", "copy", "pi2/7", api.VerbAppRestore},
+	answers, named := household()
+	bytes := int64(1_250_000_000)
+	first, second := api.ServiceApp("default", "db-0"), api.ServiceApp("default", "db-1")
+	*named["gitea"] = api.WorkloadStatus{Namespace: "default", Name: "db", Title: "db", Kind: "StatefulSet", App: first, State: api.WorkloadRunning}
+	answers["apps"] = api.Apps{Namespaces: []api.App{
+		{Name: first, State: api.AppRunning, Board: "pi1", CopyBoard: "pi2", Copied: time.Now(), Settings: &api.AppSpec{AutoFailover: new(true), Every: "1h30m"}},
+		{Name: second, State: api.AppRunning, Board: "pi2"},
+		{Name: "ns.shop", State: api.AppWorking, Work: &api.AppWork{Verb: api.VerbVolumeUnprotect, Step: "forget", Done: 2, Steps: 3}},
+	}}
+	answers["volumes"] = api.Volumes{Volumes: []api.Volume{
+		{Namespace: "default", Claim: "rows-0", Host: "pi1", Bytes: &bytes, App: first, Protected: true, Workloads: []string{"db"}},
+		{Namespace: "default", Claim: "rows-1", Host: "pi2", App: second, Workloads: []string{"db"}},
+		{Namespace: "photos", Claim: markup, Host: "pi3", Bytes: &bytes, AtLeast: true}}}
+	s := openHousehold(t, answers)
+	s.Press("Services")
+	s.See("Noting that it is not protected")
+	s.See("photos")
+	s.unfold("db", "photos")
+	s.See("Copied every 90 minutes.")
+	s.See("rows-0 · pi1 · 1.3 GB")
+	s.See("rows-1 · pi2 no copy yet")
+	s.See(markup)
+	s.Inspect("volumes")
+	for _, c := range []struct{ button, record, choose, order string }{
+		{"Protect", "photos", "select').value = 'pi2'", `volume-protect ns.photos {"copy_on":"pi2"}`},
+		{"Move", "default/db-1", "select').value = 'pi3'", `app-move ns.default.db-1 {"on":"pi3"}`},
+		{"Copy now", "default/db-0", "input').value = '1m'", `app-copy ns.default.db-0 {"every":"1m"}`},
+		{"Automatic failover", "default/db-0", "input').click()", `app-copy ns.default.db-0 {"auto_failover":false}`},
+		{"Stop protecting", "default/db-0", "input').click()", `volume-unprotect ns.default.db-0 {"purge":true}`},
 	} {
-		b.Press(c.button + ": " + c.namespace)
-		b.Wait("document.querySelector('dialog select[name=" + c.field + "]')")
-		b.Eval("document.querySelector('dialog select').value = '" + c.value + "'")
-		b.Inspect("volumes-" + c.field)
-		b.Press(c.button)
-		b.Wait("!document.querySelector('dialog[open]')")
-		if o := <-orders; o.Verb != c.verb || o.To != api.NamespaceApp(c.namespace) || o.Digest != "d" || o.App.CopyOn+o.App.On+o.App.Copy != c.value {
-			t.Errorf("%s: %+v, %+v", c.button, o, o.App)
-		}
+		s.Press(c.button + ": " + c.record)
+		s.Wait("document.querySelector('dialog :is(select, input)')")
+		s.Eval("document.querySelector('dialog " + c.choose)
+		s.confirm(c.button, c.order)
 	}
-	for _, c := range []struct {
-		button, namespace string
-		verb              api.Verb
-		on                bool
-	}{{"Protect", "photos", api.VerbVolumeProtect, true}, {"Automatic failover", "blog", api.VerbAppCopy, true}, {"Automatic failover", "wiki", api.VerbAppCopy, false}} {
-		b.Press(c.button + ": " + c.namespace)
-		b.Wait("document.querySelector('dialog input[name=auto_failover]')")
-		b.Eval("document.querySelector('dialog input[name=auto_failover]').click()")
-		b.Inspect("volumes-auto-" + c.namespace)
-		b.Press(c.button)
-		b.Wait("!document.querySelector('dialog[open]')")
-		if o := <-orders; o.Verb != c.verb || o.App.AutoFailover == nil || *o.App.AutoFailover != c.on {
-			t.Errorf("%s: %+v, %+v", c.button, o, o.App)
-		}
-	}
+}
+
+func TestLineOfAProtectedService(t *testing.T) {
+	answers, named := household()
+	named["gitea"].Moved, named["gitea"].Restored = time.Now(), true
+	gitea := &answers["apps"].(api.Apps).Namespaces[1]
+	gitea.AsideOn = []string{"pi3"}
+	gitea.Warnings = []string{"pi3 has put its former data aside, in /var/lib/relevo-apps/" + gitea.Name + "/aside-1"}
+	s := openHousehold(t, answers)
+	s.Press("Services")
+	s.See("Copied every minute. Last copy: ")
+	s.has(lineOf("home-assistant")+" .outcome strong", "Would wait for its host, or until you press “The host is off”")
+	s.See("pi2 · restored ")
+	s.unfold("gitea")
+	s.See("is still kept on pi3. It is not in use")
+	s.Miss("/var/lib")
+	s.Inspect("aside")
+	s.Press("Delete the former data: gitea")
+	s.confirm("Delete the former data", `app-copy ns.default.gitea {"delete_aside":true}`)
+	s.Press("At risk")
+	s.has(".head button strong", "grafana,zigbee2mqtt,jellyfin")
 }
 
 func TestBackupGapNeedsConsent(t *testing.T) {
@@ -99,12 +100,10 @@ func TestBackupGapNeedsConsent(t *testing.T) {
 		return api.Done{App: plan, Protection: &api.ProtectionPlan{Services: []api.ServicePlan{service}}}
 	})
 	b, _, _ := open(t, answers)
-	for _, c := range []struct{ view, button, accept string }{{"Volumes", "Protect: photos", "Plan again"}, {"Services", "Protect: grafana", "Accept an incomplete backup"}} {
-		b.Press(c.view)
-		if c.view == "Services" {
-			b.Press("grafana")
-		}
-		b.Press(c.button)
+	b.Press("Services")
+	for _, c := range []struct{ name, accept string }{{"photos", "Plan again"}, {"grafana", "Accept an incomplete backup"}} {
+		b.Press(c.name)
+		b.Press("Protect: " + c.name)
 		b.See("the job lacks it")
 		b.Eval("document.querySelector('dialog input[name=accept_backup_gap]')?.click()")
 		b.Press(c.accept)
@@ -112,7 +111,7 @@ func TestBackupGapNeedsConsent(t *testing.T) {
 		b.Press("Protect")
 		b.Wait("!document.querySelector('dialog[open]')")
 		if o := <-orders; o.App == nil || !o.App.AcceptBackupGap {
-			t.Errorf("%s: %+v", c.view, o)
+			t.Errorf("%s: %+v", c.name, o)
 		}
 	}
 }

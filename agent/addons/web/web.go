@@ -47,9 +47,10 @@ type Config struct {
 
 // Server answers browsers.
 type Server struct {
-	cfg      Config
-	identity *identity
-	sessions sessions
+	cfg       Config
+	identity  *identity
+	sessions  sessions
+	lastLogin lastLogin
 	// strangers limits the work for requests without a known session.
 	strangers *rate.Limiter
 	routes    http.Handler

@@ -29,7 +29,7 @@ export function present(title, content, confirm, label = title, dismiss = t(conf
     h('h2', {id: 'dialog-title', tabindex: -1}, title), content,
     h('div.row.end', confirm && h('button.main', label), button(dismiss, close))));
   if (!dialog.open) dialog.showModal();
-  dialog.querySelector('h2').focus();
+  ([...dialog.querySelectorAll('input')].find(input => input.autofocus) ?? dialog.querySelector('h2')).focus();
 }
 
 dialog.addEventListener('close', () => dialog.open || show(dialog)); // a token must not stay in the page
@@ -38,19 +38,21 @@ dialog.addEventListener('close', () => dialog.open || show(dialog)); // a token 
 // of what is known now. It is asked with each news until the tone is ok or critical; main means that it is under way.
 export const report = (title, result) => done => {
   const area = h('div.stack', {role: 'status'});
-  present(title, [area, h('p.quiet', said(done.text))]);
+  present(title, area);
   live = () => {
     const [tone, text] = result(done);
-    show(area, h('p', badge(tone, t(`progress.${tone}`))), h('p', text));
-    if (tone === 'ok' || tone === 'critical') live = null;
+    const ended = tone === 'ok' || tone === 'critical';
+    show(area, h('p', badge(tone, t(`progress.${tone}`))), h('p', text), h('p.quiet', !(ended && text) && said(done.text))); // That tells how it began.
+    if (ended) live = null;
   };
   live();
 };
 
 // order gives an order, and passes the answer to then. Without that, the answer has to mean that all is done. A refusal
 // is shown even if the dialog was closed, and so are passwords, which come only once. again plans anew after a refusal.
-export async function order(title, request, then = report(title, () => ['ok']), again) {
-  present(title, h('p', {role: 'status'}, t('working')));
+// meanwhile stays in the dialog until the answer comes.
+export async function order(title, request, then = report(title, () => ['ok']), again, meanwhile) {
+  present(title, [meanwhile, h('p', {role: 'status'}, t('working'))]);
   const mine = working = step;
   try {
     const done = await ask('do', request);
@@ -71,6 +73,11 @@ function situation() {
     known.members?.members.map(m => m.status), records.map(a => [a.state, a.board, a.copy_board])]);
 }
 
+const withdraw = (title, again) => present(title, h('p', {role: 'alert'}, t('plan.changed')), again, t('deploy.again'), t('close'));
+
+// unlessOvertaken shows the result of an order that another device may have given a moment before.
+export const unlessOvertaken = title => done => done.unchanged ? withdraw(title) : report(title, () => ['ok'])(done);
+
 // withdrawIf takes the plan out of the dialog once it has changed. The next one is shown only on request, so that
 // nobody confirms it unread.
 function withdrawIf(hasChanged, title, again) {
@@ -79,27 +86,27 @@ function withdrawIf(hasChanged, title, again) {
   live = async () => {
     const before = seen;
     seen = situation();
-    if (seen !== before && await hasChanged() && mine === step && dialog.open) present(title, h('p', {role: 'alert'}, t('plan.changed')), again, t('deploy.again'), t('close'));
+    if (seen !== before && await hasChanged() && mine === step && dialog.open) withdraw(title, again);
   };
 }
 
 // whileSame withdraws the present dialog as soon as read returns something else. It is for an order that names no subject.
 export function whileSame(title, read) {
   const shown = JSON.stringify(read());
-  live = () => JSON.stringify(read()) !== shown && present(title, h('p', {role: 'alert'}, t('plan.changed')));
+  live = () => JSON.stringify(read()) !== shown && withdraw(title);
 }
 
 const essence = ({plan, app, job, protection}) => JSON.stringify(plan ? [plan.possible, plan.from, plan.digest] : [(app ?? job ?? protection).digest, !(app ?? job)?.obstacles]);
 
 // planned passes the plan of an order to then, which presents it, and a function that gives the order as planned.
-export function planned(title, request, then) {
+export function planned(title, request, then, meanwhile) {
   const trial = {...request, dry_run: true};
   const again = () => planned(title, request, then);
   order(title, trial, plan => {
     then(plan, (more, next) => order(title, {...request, ...more}, next, again), again);
     const same = {...trial, digest: plan.app?.digest}; // With its digest a restore keeps the copy that it has shown.
     if (step !== working) withdrawIf(() => ask('do', same).then(now => essence(now) !== essence(plan), error => error.status < 500), title, again);
-  });
+  }, undefined, meanwhile);
 }
 
 const reason = required => h('label', t('reason'), h('input', {name: 'why', maxlength: 200, autocomplete: 'off', required}));
@@ -195,22 +202,25 @@ function lost(title, to) {
 const failovers = {never: undefined, late: {auto_failover: true, failover_wait: '5m'}, soon: {auto_failover: true}};
 
 // protect is for one service, or without `to` for all. The agent leaves out those whose plan has changed meanwhile.
-function protect(title, to, gap, choice = 'never') {
+// seconds is known once the question was answered, which then stays, and keeps the focus for the next arrow key.
+function protect(title, to, gap, choice = 'never', seconds) {
   const request = {verb: 'workloads-protect', to, app: gap || failovers[choice] ? {...gap, ...failovers[choice]} : undefined};
+  function question(least) {
+    const option = name => h('label.row',
+      h('input', {type: 'radio', name: 'failover', checked: name === choice, autofocus: name === choice && Boolean(seconds), oninput: () => protect(title, to, gap, name, least)}),
+      t(`protect.${name}`, {seconds: least}));
+    return h('div.stack', {role: 'radiogroup', 'aria-labelledby': 'protect-question'}, h('p', {id: 'protect-question'}, t('protect.question')), Object.keys(failovers).map(option));
+  }
   planned(title, request, ({protection: plan}, give, again) => {
-    if (!plan.least_wait_seconds && plan.services.some(s => s.action === 'failover')) return present(title, h('p', {role: 'alert'}, t('protect.old')));
     const agreed = plan.services.filter(changes).map(s => s.title);
-    const option = name => h('label.row', h('input', {type: 'radio', name: 'failover', checked: name === choice, oninput: () => protect(title, to, gap, name)}),
-      t(`protect.${name}`, {seconds: plan.least_wait_seconds}));
-    const question = (failovers[choice] || plan.services.some(s => s.may_fail_over)) &&
-      h('div.stack', {role: 'radiogroup', 'aria-labelledby': 'protect-question'}, h('p', {id: 'protect-question'}, t('protect.question')), Object.keys(failovers).map(option));
+    const asks = failovers[choice] || plan.services.some(s => s.may_fail_over);
     function begun({protection: {services}}) {
       const missed = services.filter(s => agreed.includes(s.title) && !changes(s));
       return missed.length ? present(title, h('div.stack', {role: 'alert'}, protection({services: missed})), again, t('deploy.again'), t('close')) : close();
     }
-    present(title, [question, protection(plan), !gap && plan.services.some(s => s.backup_gap) && button(t('app.choose.accept_backup_gap'), () => protect(title, to, {accept_backup_gap: true}, choice))],
+    present(title, [asks && question(plan.least_wait_seconds), protection(plan), !gap && plan.services.some(s => s.backup_gap) && button(t('app.choose.accept_backup_gap'), () => protect(title, to, {accept_backup_gap: true}, choice))],
       agreed.length > 0 && (() => give({digest: plan.digest}, begun)), t('action.protect'));
-  });
+  }, seconds && question(seconds));
 }
 
 // plain is for an order without a plan. It is done once it has been answered, and pending no longer holds.
@@ -221,7 +231,7 @@ function acceptLosses(title) {
   const {affected = [], losses = []} = known.status.workloads ?? {};
   const others = affected.filter(w => w.lacks_writes && !losses.some(loss => loss.app === w.app));
   const names = [...new Set([...losses.map(loss => recordTitle(loss.app)), ...others.map(w => w.title)])];
-  present(title, [names.length > 0 && h('p', h('strong', list(names.map(apart)))), h('p', t('about.accept-loss'))], () => order(title, {verb: 'accept-loss'}));
+  present(title, [names.length > 0 && h('p', h('strong', list(names.map(apart)))), h('p', t('about.accept-loss'))], () => order(title, {verb: 'accept-loss'}, unlessOvertaken(title)));
   whileSame(title, () => known.status.workloads?.losses?.map(loss => [loss.app, loss.host]));
 }
 

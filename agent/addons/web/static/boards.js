@@ -17,6 +17,7 @@ const most = values => values.reduce((a, b) => b == null || a != null && a > b ?
 const percent = {top: 100, share: true, format: v => `${Math.round(v)} %`};
 
 // Each figure has its value in a report, and its key in a day.
+/** @type {Record<string, any>} */
 const figures = {
   cpu: {...percent, series: 'cpu_percent', value: r => r.cpu_percent},
   memory: {...percent, series: 'memory_percent', value: r => used(r.memory_available_bytes, r.memory_total_bytes)},
@@ -47,6 +48,7 @@ function usage(name, report) {
 
 const podsOf = node => known.pods && !known.pods.unknown ? known.pods.pods.filter(p => p.host === node) : null;
 
+/** @type {any[][]} */
 const columns = [
   ['column.address', ({member}) => member?.address.replace(/^\[|\]?:\d+$/g, '')],
   ['column.version', ({member}) => member?.version],

@@ -46,14 +46,14 @@ export function may(role) {
 }
 
 // ask makes a request, with a body a POST. The error of a refusal has the status.
-export async function ask(path, body) {
+export async function ask(path, body, headers) {
   const limit = new AbortController();
   const timer = setTimeout(() => limit.abort(), body ? 310000 : 10000);
   try {
     const response = await fetch(`api/${path}`, {
       method: body ? 'POST' : 'GET',
       body: JSON.stringify(body),
-      headers: {'Relevo-Session': link.session?.half ?? ''},
+      headers: {'Relevo-Session': link.session?.half ?? '', ...headers},
       signal: limit.signal,
     });
     if (path === 'status' && response.ok) setClock(response.headers.get('Date'));
@@ -66,10 +66,12 @@ export async function ask(path, body) {
   }
 }
 
-// login tries for half a minute, since the voters cannot agree on an access while their arbiter changes.
+// login tries for half a minute, since the voters cannot agree on an access while their arbiter changes. With
+// its secret this browser can repeat a login whose answer a reload has lost.
 export async function login(code, until = performance.now() + 30000) {
+  if (!stored('browser')) store('browser', crypto.getRandomValues(new Uint32Array(4)).join('-'));
   try {
-    link.session = await ask('login', {code});
+    link.session = await ask('login', {code}, {'Relevo-Browser': stored('browser') ?? ''});
   } catch (error) {
     if (error.status === 410 || performance.now() > until) throw error;
     await new Promise(resolve => setTimeout(resolve, 3000));
@@ -98,12 +100,15 @@ export const noMaster = 'no master serves';
 
 // fetchAnswer returns the answer to a question, or an error. It asks nothing that would wait for a master that is gone.
 async function fetchAnswer(question) {
-  if (question === 'volumes' && !serves()) return {unknown: noMaster};
+  if (question === 'volumes' && !(serves() && known.status.workloads)) return {unknown: noMaster};
   if (question === 'workloads' && !known.status.workloads) return serves() ? {} : {unknown: noMaster};
   return ask(question).catch(error => error);
 }
 
 const hasList = answer => answer && !answer.unknown && Object.values(answer).some(value => Array.isArray(value) && value.length > 0);
+
+// placement changes with the claims. Counting their bytes is work for the hosts, so they are otherwise asked for seldom.
+const placement = apps => JSON.stringify(apps?.namespaces?.map(n => [n.name, n.state, n.board, n.copy_board]));
 
 // update asks one question. An answer that only says why the list is unknown replaces no list.
 async function update(question) {
@@ -115,13 +120,14 @@ async function update(question) {
   if (link.session !== session) return;
   if (answer instanceof Error) {
     link.failures[question] = answer;
-    if (answer.status === 401 || answer.status === 403) {
+    if ('status' in answer && (answer.status === 401 || answer.status === 403)) {
       forget('login.ended');
       changed();
     }
   } else if (answer?.unknown && hasList(known[question]) && !known.status.services_only) {
     link.failures[question] = {status: 200, message: answer.unknown};
   } else {
+    if (question === 'apps' && placement(answer) !== placement(known.apps)) delete asked.volumes;
     known[question] = answer;
     link.heard[question] = now();
     delete link.failures[question];

@@ -24,7 +24,7 @@ async function toggle(term) {
 function explanation(change, answer) {
   if (!answer) return waiting();
   if (answer instanceof Error) return h('p', said(answer.message));
-  const offset = sight => `${number(Math.round((new Date(sight.at) - new Date(answer.knew ?? change.at)) / 100) / 10 || 0)} s`;
+  const offset = sight => `${number(Math.round((Date.parse(sight.at) - Date.parse(answer.knew ?? change.at)) / 100) / 10 || 0)} s`;
   return h('div.card', [change.reason, ...change.notes ?? []].map(note => h('p', said(note))),
     answer.timeline?.length ? h('ol.sights', answer.timeline.map(s => h('li', h('span.quiet', offset(s)), h('span', h('strong', s.node), ' ', said(s.text)))))
       : h('p.quiet', t('event.forgotten')));

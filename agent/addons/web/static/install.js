@@ -15,7 +15,10 @@ function fields(verb, app, gap) {
   const own = (key, type, more) => ({own: true, key, type, text: t(`app.choose.${key}`), empty: t('app.any'), ...more, ...key in settings && {default: `${settings[key]}`}});
   if (verb === 'move') return [own('on', 'choice', {choices: boards.filter(b => b !== app.board)})];
   const auto = own('auto_failover', 'bool');
-  if (verb === 'protect') return [own('copy_on', 'choice', {choices: boards}), auto, ...gap ? [own('accept_backup_gap', 'bool')] : []];
+  const second = own('copy_on', 'choice', {choices: [...new Set([settings.copy_on, ...boards])].filter(b => b && b !== app.board)});
+  if (verb === 'protect') return [second, ...gap ? [own('accept_backup_gap', 'bool')] : []];
+  if (verb === 'copy') return [own('every', 'name'), {...second, empty: t('app.same')}];
+  if (verb === 'unprotect') return [own('purge', 'bool')];
   if (verb === 'failover') return [auto, own('failover_wait', 'name', {empty: t('app.same')}), own('max_loss', 'name', {empty: t('app.same')})];
   if (verb !== 'install' && verb !== 'update') return [];
   const asked = (app.questions ?? []).map(q => ({...q, text: translated(q.label) ?? q.key, empty: q.type === 'password' ? t('app.made') : ''}));
@@ -66,10 +69,16 @@ function facts(plan) {
     line('board', plan.board), line('folder', plan.folder), line('copy', plan.copy_board), line('url', plan.url));
 }
 
-function consequences(plan) {
+// consequences names the fields of the dialog where the agent names their flags, except in a command.
+function consequences(plan, all = []) {
+  function label(flag) {
+    const found = all.find(f => f.own && `--${f.key.replaceAll('_', '-')}` === flag);
+    return found ? `“${found.text.split(/[:,]/)[0]}”` : flag;
+  }
+  const named = texts => texts?.map(text => text.replace(/`[^`]*`|--[a-z-]+/g, label));
   const section = (tone, name) => plan[name] && h(`div.note.${tone}`, h('p', h('strong', t(`app.plan.${name}`))), items(plan[name]));
-  return h('div', section('warning', 'changed_by_hand'), section('critical', 'goes'), section('ok', 'stays'), notes('warning', plan.warnings),
-    h('div', {role: 'alert'}, notes('critical', plan.obstacles)), !plan.obstacles && !plan.steps?.length && h('p', t('app.nothing')));
+  return h('div', section('warning', 'changed_by_hand'), section('critical', 'goes'), section('ok', 'stays'), notes('warning', named(plan.warnings)),
+    h('div', {role: 'alert'}, notes('critical', named(plan.obstacles))), !plan.obstacles && !plan.steps?.length && h('p', t('app.nothing')));
 }
 
 // trust offers the CA of an application that is served by HTTPS.
@@ -94,8 +103,8 @@ export function goBack(head, {app: name, copy}, about) {
 function propose(verb, app, all, values = {}, agreed) {
   const label = t(`app.${verb}`);
   const head = `${label}: ${title(app)}`;
-  const choices = values => verb === 'https' ? {plain: false} : spec(all, values);
-  const request = {verb: `${namespaceVerbs.includes(verb) ? 'volume' : 'app'}-${{failover: 'copy', https: 'update'}[verb] ?? verb}`, to: app.name, app: choices(values)};
+  const choices = values => ({https: {plain: false}, discard: {delete_aside: true}})[verb] ?? spec(all, values);
+  const request = {verb: `${namespaceVerbs.includes(verb) ? 'volume' : 'app'}-${{failover: 'copy', discard: 'copy', https: 'update'}[verb] ?? verb}`, to: app.name, app: choices(values)};
   planned(head, request, ({app: plan}, give) => {
     if (verb === 'restore' && plan.copies) all = [copyField(plan.copies)];
     if (plan.backup_gap) all = fields(verb, app, true);
@@ -112,9 +121,9 @@ function propose(verb, app, all, values = {}, agreed) {
     const rare = all.filter(f => verb === 'update' || verb === 'install' && f.own);
     const draw = f => field(f, values[fieldName(f)]);
     present(head, [
-      ready && before ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.${verb === 'restore' || isNamespace(app) && verb !== 'failover' ? 'volume' : 'app'}-${verb}`)),
+      ready && before ? h('p.note.main', t('app.changed')) : h('p', verb === 'install' ? app.state === 'removed' ? t('about.app-reinstall') : translated(app.about) : t(`about.${verb === 'restore' || isNamespace(app) && !['failover', 'discard'].includes(verb) ? 'volume' : 'app'}-${verb}`)),
       app.neighbours?.length > 0 && h('p.note.warning', t('app.neighbours', {names: list(app.neighbours.map(apart))})),
-      consequences(plan), all.filter(f => !rare.includes(f)).map(draw), (all.length > 0 || verb === 'https') && facts(plan),
+      consequences(plan, all), all.filter(f => !rare.includes(f)).map(draw), (all.length > 0 && verb !== 'unprotect' || verb === 'https') && facts(plan),
       h('div', rare.length > 0 && h('details', {open: Boolean(plan.obstacles) || Object.keys(request.app).some(key => key !== 'answers')},
         h('summary', t('deploy.choose')), h('div.stack', rare.map(draw))),
       plan.makes && h('details', h('summary', t('app.plan.makes')), items(plan.makes))),
@@ -125,7 +134,7 @@ function propose(verb, app, all, values = {}, agreed) {
 // appAction returns the button of an order, or false for somebody who may not give it.
 export function appAction(verb, app) {
   const label = t(`app.${verb}`);
-  return may(['purge', 'restore', ...namespaceVerbs].includes(verb) || app.own && ['install', 'update', 'https'].includes(verb) ? 'admin' : 'operator') &&
+  return may(['purge', 'discard', 'restore', ...namespaceVerbs].includes(verb) || app.own && ['install', 'update', 'https'].includes(verb) ? 'admin' : 'operator') &&
     button(label, () => propose(verb, app, fields(verb, app)), {'aria-label': `${label}: ${title(app)}`});
 }
 

@@ -4,7 +4,7 @@ import {h} from './dom.js';
 import {t, apart, date} from './words.js';
 import {known, may} from './cluster.js';
 import {button, recordTitle} from './parts.js';
-import {order, present, whileSame} from './actions.js';
+import {order, present, unlessOvertaken, whileSame} from './actions.js';
 import {goBack} from './install.js';
 
 const mostOpen = 3;
@@ -25,7 +25,7 @@ export function choice(loss) {
     return button(label, () => begin(head, label), {'aria-label': head});
   }
   function keep(head, label) {
-    present(head, [h('p', keeps), h('p', t('loss.keep.kept', values))], () => order(head, {verb: 'accept-loss', to: loss.app}), label);
+    present(head, [h('p', keeps), h('p', t('loss.keep.kept', values))], () => order(head, {verb: 'accept-loss', to: loss.app}, unlessOvertaken(head)), label);
     whileSame(head, () => lossesOf(other => other.app === loss.app).map(other => other.host));
   }
   const back = head => goBack(head, loss, [h('p', returns), h('p', t('loss.back.kept'))]);

@@ -4,17 +4,16 @@ import {h, show, speak} from './dom.js';
 import {t, word, ago, language} from './words.js';
 import {ask, known, link, login, failure, forget, refresh, hurry, keepSession, oldSince, stale, store, stored} from './cluster.js';
 import {button, copyable, said, waiting, whyUnknown} from './parts.js';
-import {present, redraw} from './actions.js';
+import {close, present, redraw} from './actions.js';
 import * as overview from './overview.js';
 import * as apps from './apps.js';
-import * as volumes from './volumes.js';
 import * as boards from './boards.js';
 import * as services from './services.js';
 import * as events from './events.js';
 import * as notifications from './notifications.js';
 
-const views = {overview, services, apps, volumes, boards, events, notifications};
-const [header, main, footer] = ['header', 'main', 'footer'].map(tag => document.querySelector(tag));
+const views = {overview, services, apps, boards, events, notifications};
+const [header, main, footer] = [document.querySelector('header'), document.querySelector('main'), document.querySelector('footer')];
 const current = () => Object.keys(views).find(name => location.hash === `#${name}`) ?? 'overview';
 const questions = () => ['status', 'services', ...views[current()].questions];
 
@@ -88,13 +87,13 @@ function centre(a) {
 async function arrive() {
   const [, code] = location.hash.match(/^#login=(\w*)/) ?? [];
   if (code != null) {
-    history.replaceState(null, '', location.pathname);
     if (!link.session) show(main, h('section.card.narrow', h('h1', t('login')), waiting()));
     await login(code).catch(error => {
       const [why, detail] = error.status === 410 ? ['login.used'] : ['login.failed', error.message];
       if (link.session) present(t('login'), [h('p', t(why)), h('p', said(detail))]);
       else forget(why, detail);
     });
+    if (location.hash.startsWith('#login=')) history.replaceState(null, '', location.pathname); // Until now a reload had to find the code.
   }
   hurry();
   draw();
@@ -104,7 +103,10 @@ async function arrive() {
 
 document.documentElement.lang = language;
 addEventListener('relevo-changed', draw);
-addEventListener('hashchange', () => arrive().then(() => main.focus({preventScroll: true})));
+addEventListener('hashchange', () => {
+  close();
+  arrive().then(() => main.focus({preventScroll: true}));
+});
 addEventListener('storage', ({key}) => { // another tab has logged in or out
   if (key !== 'relevo.session') return;
   forget('');

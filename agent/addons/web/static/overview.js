@@ -31,6 +31,13 @@ function news({fates = [], workloads}) {
 
 const silentServices = () => [...new Set(known.services?.services.filter(s => s.health === 'failing').map(s => s.name))];
 
+// awaitedHost returns the host with the newest data, while no other may serve without it.
+function awaitedHost({master, problems}) {
+  const outdated = problems.find(p => p.code === 'partner-awaited' || p.code?.startsWith('data-outdated') && p.case === 'absent');
+  if (outdated) return outdated.values.other;
+  return problems.some(p => p.case === 'behind') && (master?.node ?? problems.find(p => p.case === 'needed')?.values.node);
+}
+
 // headline chooses the words for a status. It grades nothing.
 function headline(status) {
   const {state, master, failover, problems, pause, quorum, workloads, services_only: servicesOnly} = status;
@@ -41,7 +48,11 @@ function headline(status) {
   if (has('powering-off')) return [t('problem.powering-off'), ''];
   if (has('vip-outside')) return [t('verdict.unreachable'), t('verdict.network')];
   if (has('vip-missing')) return [t('verdict.unreachable'), `${who}.`];
-  if (phase !== 'serves' && !servicesOnly) return [t(quorum.have_quorum && ['starting', 'stopping'].includes(phase) ? 'verdict.changing' : 'verdict.down'), `${who}.`];
+  if (phase !== 'serves' && !servicesOnly) {
+    const awaited = awaitedHost(status);
+    if (awaited) return [t('verdict.awaits', {node: awaited}), `${who}.`];
+    return quorum.have_quorum && ['starting', 'stopping'].includes(phase) ? [t('verdict.changing'), `${who}.`] : [`${who}.`, ''];
+  }
   const sentence = servicesOnly ? t('services.only') : `${who}; ${t(pause ? 'failover.paused' : failover.possible ? 'failover.to' : failover.manual ? 'failover.manual' : 'failover.none', failover)}.`;
   const down = workloads?.affected?.filter(alarming) ?? [];
   const fewer = workloads?.running < workloads?.total;
@@ -113,8 +124,13 @@ function happened() {
     h('div.card.stack', failovers.slice(0, mostFailovers).map(c => h('p', story(c, lostSince(c)))), h('p', h('a', {href: '#events'}, t('happened.more'))))];
 }
 
+const passes = p => p.passes && p.case !== 'cordoned' || ['countdown', 'recovering'].includes(p.case);
+
+const problemList = (heading, problems) => h('section', problems.length > 0 && [h('h2', t(heading)), h('ul.stack', byCause(problems).map(problemCard))]);
+
 export function view() {
   const status = known.status;
+  const problems = status.term > 0 || !deploying() ? status.problems : [];
   const job = known.job?.job;
   const {tone, title, sentence} = verdict(status);
   const told = !stale() && news(status);
@@ -126,7 +142,8 @@ export function view() {
       h('div', h('h1', stale() ? t('verdict.stale') : title), h('p', told), h(told ? 'p.quiet' : 'p', stale() && `${t('verdict.last')} `, sentence))),
     h('div', !stale() && rescueCard()),
     h('div', job?.state !== 'done' && jobCard(job)),
-    h('section', status.problems.length > 0 && (status.term > 0 || !deploying()) && [h('h2', t(status.problems.every(p => p.passes) ? 'problems.passing' : 'problems')), h('ul.stack', byCause(status.problems).map(problemCard))]),
+    problemList('problems', problems.filter(p => !passes(p))),
+    problemList('problems.passing', problems.filter(passes)),
     h('section', firstWorkloads()),
     h('section', happened()),
     h('div', job?.state === 'done' && jobCard(job)),

@@ -41,7 +41,7 @@ const forRecord = (advised, name) => name?.startsWith('ns.') ? advised.replaceAl
 
 // alternatives puts the agent's remedies into words, or returns nothing unless the page knows all of them. values.name
 // is that of a record. A remedy for any service of a host names no second host.
-export function alternatives(remedies, {name, ...others}) {
+export function alternatives(remedies, {name = '', ...others}) {
   const values = Object.fromEntries(Object.entries({...others, name: name && recordPath(name)}).map(([key, value]) => [key, plain(value)]));
   const ways = remedies?.split(' ').map(remedy => filled(`recovery.${remedy}`, values) || filled(`recovery.${remedy}.any`, values));
   return ways?.every(Boolean) ? forRecord(ways.reduce((all, way) => `${all} ${or(way)}`), name) : '';
@@ -53,7 +53,7 @@ export const waysOf = (w, remedies = w.remedies) =>
     command: w.do?.split('`')[1]});
 
 // advisesLost is for a problem or an application that waits. It is the default while no remedy is named.
-export const advisesLost = ({remedies}) => !remedies || remedies.split(' ').some(remedy => ['declare-lost', 'equip-and-lost', 'abandon-uncopied', 'restore-backup'].includes(remedy));
+export const advisesLost = ({remedies = ''}) => !remedies || remedies.split(' ').some(remedy => ['declare-lost', 'equip-and-lost', 'abandon-uncopied', 'restore-backup'].includes(remedy));
 
 // servicesIn returns the services that the leading problem of an incident stands for, as far as the status lists them.
 function servicesIn({code, incident}) {
@@ -143,17 +143,18 @@ export function byCause(all) {
   const down = causes.flatMap(code => problems.filter(p => p.code?.split('.')[0] === code));
   function causeOf(p) {
     const hosts = hostsOf(p);
-    const cause = !p.incident && hosts.length > 0 && down.find(c => hosts.every(host => hostsOf(c).includes(host))) || p;
+    const followsHost = c => hosts.length > 0 && hosts[repeats.includes(p.code) ? 'some' : 'every'](host => hostsOf(c).includes(host));
+    const cause = !p.incident && (p.case === 'behind' && problems.find(c => c.case === p.case) || down.find(followsHost)) || p;
     const incident = problems.filter(other => cause.incident && other.incident === cause.incident);
     return incident.find(leads) ?? incident[0] ?? cause;
   }
   return groups(problems, causeOf).map(group => [...new Set([causeOf(group[0]), ...group])]);
 }
 
-// effect folds a problem away, unless it is critical and needs a step of its own.
-function effect(p) {
+// effect folds a problem away, unless it is critical and needs a step of its own: one that no problem above it has.
+function effect(p, i, above) {
   const [title, ...rest] = problem(p);
-  if (p.severity === 'critical' && !repeats.includes(p.code)) return h('li', title, rest);
+  if (p.severity === 'critical' && !repeats.includes(p.code) && !above.slice(0, i).some(other => p.case && other.case === p.case)) return h('li', title, rest);
   return h('li', h('details', h('summary', [...title.firstChild.childNodes]), h('div', rest)));
 }
 
@@ -170,5 +171,5 @@ export function problemCard(group) {
   }
   const waits = effects.find(p => p.code === 'app-waits.lost' && advisesLost(p));
   return h(`li.card.edge.${tone}`, codes, problem(cause),
-    effects.length > 0 && h('div.effects', h('p.quiet', t('problems.related')), h('ul', effects.map(effect)), h('div.row', waits && action('lost', waits.values.node))));
+    effects.length > 0 && h('div.effects', h('p.quiet', t('problems.related')), h('ul', group.map(effect).slice(1)), h('div.row', waits && action('lost', waits.values.node))));
 }

@@ -6,7 +6,7 @@ import {known, changed, store, stored} from './cluster.js';
 import {button, initial, opening, said, waiting} from './parts.js';
 import {allWorkloads, findWorkloads, protectAllAction} from './workloads.js';
 
-export const questions = ['services', 'members', 'workloads', 'apps', 'services?browse'];
+export const questions = ['services', 'members', 'workloads', 'apps', 'volumes', 'services?browse'];
 const portion = 60;
 const chosen = {type: '', search: '', table: stored('table') === true, shown: portion};
 

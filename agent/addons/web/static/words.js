@@ -59,22 +59,25 @@ export function setClock(date) {
 export const now = () => Date.now() - ahead;
 
 // age returns the seconds since a time of the cluster.
-export const age = time => Math.max(0, (now() - new Date(time)) / 1000);
+export const age = time => Math.max(0, (now() - new Date(time).getTime()) / 1000);
+
+/** @type {[Intl.RelativeTimeFormatUnit, number][]} */
+const units = [['day', 86400], ['hour', 3600], ['minute', 60]];
 
 // rounded returns a number of seconds in the largest unit that fits.
-function rounded(seconds) {
-  const [unit, length] = [['day', 86400], ['hour', 3600], ['minute', 60]].find(([, s]) => seconds >= s) ?? ['second', 1];
-  return [Math.floor(seconds / length), unit];
+function rounded(seconds, fits = length => seconds >= length) {
+  const [unit, length] = units.find(([, s]) => fits(s)) ?? ['second', 1];
+  return {n: Math.floor(seconds / length), unit};
 }
 
 export function ago(time) {
-  const [n, unit] = rounded(age(time));
+  const {n, unit} = rounded(age(time));
   return relative.format(-n, unit);
 }
 
-export function duration(seconds) {
-  const [n, unit] = rounded(Math.max(0, seconds));
+export function duration(seconds, exact = false) {
+  const {n, unit} = rounded(Math.max(0, seconds), exact ? length => seconds % length === 0 : undefined);
   return n.toLocaleString(locale, {style: 'unit', unit, unitDisplay: 'long'});
 }
 
-export const between = (from, to) => duration((new Date(to) - new Date(from)) / 1000);
+export const between = (from, to) => duration((Date.parse(to) - Date.parse(from)) / 1000);

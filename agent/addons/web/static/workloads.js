@@ -6,11 +6,10 @@ import {known, changed, oldSince} from './cluster.js';
 import {badge, button, details, opening, opens, said, whyUnknown} from './parts.js';
 import {action} from './actions.js';
 import {advice, filled, waysOf} from './problems.js';
-import {choice, lossesOf} from './losses.js';
-import {appAction, cancelAction} from './install.js';
-import {failure, progress, stateBadge} from './apps.js';
-import {verbs} from './volumes.js';
-import {edit, forecast, outlook, toneOf} from './forecast.js';
+import {lossesOf} from './losses.js';
+import {copies, failure, progress, stateBadge} from './apps.js';
+import {otherRecords, recordsOf, recordView} from './records.js';
+import {edit, forecastLine, outlook, reasons, toneOf} from './forecast.js';
 
 const mostRows = 8;
 const opened = new Set();
@@ -20,7 +19,9 @@ export const alarming = w => Boolean(w.incident) && ['down', 'impaired'].include
 
 const all = () => known.workloads?.workloads ?? [];
 const troubled = w => !['running', 'stopped'].includes(w.state);
-const filters = {all: () => true, troubled, exposed: w => w.state === 'running' && toneOf(w.forecast) !== 'ok'};
+// To wait with a copy on another host is the owner's choice, and no risk.
+const exposed = ({state, forecast: f}) => state === 'running' && toneOf(f) !== 'ok' && !(f.outcome === 'waits' && f.to);
+const filters = {all: () => true, troubled, exposed};
 
 // A part of Kubernetes concerns the owner only while it fails.
 const inBackground = w => w.namespace === 'kube-system' && !troubled(w);
@@ -28,13 +29,13 @@ const inBackground = w => w.namespace === 'kube-system' && !troubled(w);
 const unknown = () => known.workloads?.unknown && known.status.term > 0 && h('p.note.warning', t('workloads.unknown'), ' ', whyUnknown(known.workloads.unknown));
 
 // tone claims nothing about the present while the list is old.
-function tone(w) {
+function tone(w, undecided) {
   if (oldSince('workloads') || w.state === 'stopped') return 'off';
-  return alarming(w) || w.state === 'unreachable' ? 'critical' : w.state === 'running' && !w.lacks_earlier_data ? 'ok' : 'warning';
+  return alarming(w) || w.state === 'unreachable' ? 'critical' : w.state === 'running' && !w.lacks_earlier_data && !undecided ? 'ok' : 'warning';
 }
 
 const remarks = w => [w.hosts?.join(', '), w.since && duration(age(w.since)), w.ready > 0 && w.ready < w.desired && t('workload.pods', w),
-  w.moved && t('workload.moved', {ago: ago(w.moved)})].filter(Boolean).join(' · ');
+  w.moved && t(w.restored ? 'workload.restored' : 'workload.moved', {ago: ago(w.moved)})].filter(Boolean).join(' · ');
 
 // cause is in the agent's words only if the page does not know its code.
 function cause(w) {
@@ -43,60 +44,60 @@ function cause(w) {
   return why ? [why, alarming(w) && !w.do && ` ${t('workload.returns')}`] : said(w.why);
 }
 
-// recordOf returns the api.App with the data of a service. An order for it also affects its `neighbours`. While the
-// records are not known, the service tells enough for the buttons: each shows a fresh plan.
-function recordOf(w) {
-  const app = [...known.apps?.apps ?? [], ...known.apps?.namespaces ?? []].find(a => a.name === w.app && a.state !== 'available');
-  return w.app && {...app ?? {name: w.app, board: w.hosts?.[0], copy_board: true}, title: {en: w.title},
-    neighbours: all().filter(other => other !== w && other.app === w.app).map(other => other.title)};
-}
-
-function dataActions(w, app) {
-  // Each replica may have a record of its own, and the service names only one.
-  if (w.desired > 1 && w.kind !== 'Deployment' && app.name.startsWith(`ns.${w.namespace}.`)) return h('a', {href: '#volumes'}, t('workload.replicas'));
-  return [app.work && cancelAction(app), verbs(app).filter(verb => ['move', 'restore'].includes(verb)).map(verb => appAction(verb, app))];
-}
-
 // particulars is what an opened line adds.
-function particulars(w, app) {
-  const protect = (w.protectable || w.edit) && !app?.work && !alarming(w) && action(w.protectable ? 'protect' : 'steps', `${w.namespace}/${w.name}`, w.title);
+function particulars(w, records) {
+  const protects = Boolean(w.protectable || w.edit || alarming(w));
   const ways = waysOf(w);
-  return h('div.stack', ways ? advice(ways) : advice(w.do, said), w.cause && details([w.why, w.do]), lossesOf(loss => loss.app === w.app).map(choice),
-    w.forecast.outcome && h('div', h('p.quiet', t(alarming(w) && !w.data_on ? 'forecast.now' : 'forecast')), forecast(w.forecast), edit(w.edit)),
-    h('div.row', protect, app && dataActions(w, app)));
+  const around = {protects, advised: records.length === 1 && troubled(w)};
+  return h('div.stack', ways ? advice(ways) : advice(w.do, said), w.cause && details([w.why, w.do]), h('div', reasons(w.forecast), edit(w.edit)),
+    h('div.row', protects && !alarming(w) && !records.some(record => record.work) && action(w.protectable ? 'protect' : 'steps', `${w.namespace}/${w.name}`, w.title)),
+    records.map(record => [records.length > 1 && h('p', h('strong', h('bdi', record.title.en)), ' ', h('span.quiet', copies(record))), recordView(record, around)]));
 }
 
-function line(w, opensUp) {
-  const id = `service-${w.kind}-${w.namespace}_${w.name}`;
-  const app = opensUp && recordOf(w) || null;
-  const name = h('strong', h('bdi', w.title));
+function opener(id, title) {
   function toggle() {
     if (!opened.delete(id)) opened.add(id);
     changed();
   }
-  return h(`li.${tone(w)}`, {id},
-    h('div.head', h('div', opensUp ? button(name, toggle, {'aria-expanded': `${opened.has(id)}`}) : name, ' ',
-      badge(tone(w), word('workload', w.state)), ' ', app?.work && [stateBadge(app), ' '], h('bdi.quiet', remarks(w))),
-    opens(w.url) && ['running', 'impaired'].includes(w.state) && h('a', {...opening(w.url), 'aria-label': `${t('open')}: ${w.title}`}, t('open'))),
-    h('p.quiet', cause(w)), h('div', app?.work && progress(app.work, w.title), app && failure(app)),
-    opensUp && opened.has(id) && particulars(w, app));
+  return button(h('strong', h('bdi', title)), toggle, {'aria-expanded': `${opened.has(id)}`});
 }
 
-const lines = (workloads, opensUp) => h('ul.card.services', workloads.map(w => line(w, opensUp)));
+const workOf = records => h('div', records.map(record => [record.work && progress(record.work, record.title.en), failure(record)]));
+
+// line is whole under Services: it then has the forecast and the copies, and opens.
+function line(w, whole) {
+  const id = `service-${w.kind}-${w.namespace}_${w.name}`;
+  const records = whole ? recordsOf(w, all()) : [];
+  const undecided = lossesOf(loss => loss.app === w.app || records.some(record => record.name === loss.app)).length > 0;
+  const colour = tone(w, undecided);
+  const working = records.find(record => record.work);
+  return h(`li.${colour}`, {id},
+    h('div.head', h('div', whole ? opener(id, w.title) : h('strong', h('bdi', w.title)), ' ', badge(colour, word('workload', w.state)), ' ',
+      undecided && [badge('warning', t('loss.open')), ' '], working && [stateBadge(working), ' '], h('bdi.quiet', remarks(w))),
+    whole && h('div.prospect', forecastLine(w.forecast), h('p.quiet', records.length === 1 && copies(records[0]))),
+    opens(w.url) && ['running', 'impaired'].includes(w.state) && h('a', {...opening(w.url), 'aria-label': `${t('open')}: ${w.title}`}, t('open'))),
+    h('p.quiet', cause(w)), workOf(records), whole && opened.has(id) && particulars(w, records));
+}
+
+function unusedLine(record) {
+  const id = `record-${record.name}`;
+  const atRisk = record.claims.some(claim => !claim.protected && !claim.accepted);
+  return h(atRisk ? 'li.warning' : 'li.off', {id},
+    h('div.head', h('div', opener(id, record.title.en), ' ', atRisk && badge('warning', t('volume.unprotected'))), h('div.prospect', h('p.quiet', copies(record)))),
+    workOf([record]), opened.has(id) && recordView(record, {}));
+}
+
+const lines = (workloads, whole) => h('ul.card.services', workloads.map(w => line(w, whole)));
 
 export const protectAllAction = () => all().some(w => w.protectable) && action('protect-all');
 
-// withOutlook puts what the next failure would do after the present.
-function withOutlook(present, workloads) {
-  const running = workloads.filter(w => w.state === 'running' && w.forecast.outcome);
-  return h('div.sides', h('div', present), running.length > 0 && h('div', h('h2', t('outlook')), outlook(running)));
-}
-
-// firstWorkloads has those that need attention first, as the agent sorts them.
+// firstWorkloads has those that need attention first, as the agent sorts them, and then what the next failure would do.
 export function firstWorkloads() {
-  const shown = [...all()].sort((a, b) => inBackground(a) - inBackground(b)).slice(0, mostRows);
-  return unknown() || shown.length > 0 && withOutlook([h('h2', t('workloads')), lines(shown, false),
-    h('p', h('a', {href: '#services'}, `${t('services.more')} (${all().length})`))], all());
+  const shown = [...all()].sort((a, b) => Number(inBackground(a)) - Number(inBackground(b))).slice(0, mostRows);
+  const running = all().filter(w => w.state === 'running' && w.forecast.outcome);
+  return unknown() || shown.length > 0 && h('div.sides',
+    h('div', h('h2', t('workloads')), lines(shown, false), h('p', h('a', {href: '#services'}, `${t('services.more')} (${all().length})`))),
+    running.length > 0 && h('div', h('h2', t('outlook')), outlook(running)));
 }
 
 function choose(name) {
@@ -112,8 +113,10 @@ export function allWorkloads(found, searches) {
   const chosen = found.filter(filters[filter]);
   const parts = searches ? [] : chosen.filter(inBackground);
   const tab = ([name, has]) => button([t(`filter.${name}`), ' ', h('small', found.filter(has).length)], () => choose(name), {'aria-pressed': `${name === filter}`});
-  return unknown() || found.length > 0 && [h('div.tabs', Object.entries(filters).map(tab)),
-    withOutlook([lines(chosen.filter(w => !parts.includes(w)), true), h('p.quiet', {role: 'status'}, !chosen.length && t('filter.none')),
-      parts.length > 0 && h('details', h('summary', `${t('workloads.system')} (${parts.length})`), lines(parts, true)),
-      known.workloads.omitted && h('p.quiet', t('omitted', {n: known.workloads.omitted}))], chosen)];
+  const unused = known.workloads && !known.workloads.omitted && !searches && filter === 'all' ? otherRecords(all()) : [];
+  return unknown() || [found.length > 0 && [h('div.tabs', Object.entries(filters).map(tab)), h('p.quiet', t('workloads.about')),
+    lines(chosen.filter(w => !parts.includes(w)), true), h('p.quiet', {role: 'status'}, !chosen.length && t('filter.none')),
+    parts.length > 0 && h('details', h('summary', `${t('workloads.system')} (${parts.length})`), lines(parts, true)),
+    known.workloads.omitted && h('p.quiet', t('omitted', {n: known.workloads.omitted}))],
+  unused.length > 0 && h('div', h('h2', t('volumes.unused')), h('ul.card.services', unused.map(unusedLine)))];
 }
