@@ -34,8 +34,8 @@ const silentServices = () => [...new Set(known.services?.services.filter(s => s.
 // awaitedHost returns the host with the newest data, while no other may serve without it.
 function awaitedHost({master, problems}) {
   const outdated = problems.find(p => p.code === 'partner-awaited' || p.code?.startsWith('data-outdated') && p.case === 'absent');
-  if (outdated) return outdated.values.other;
-  return problems.some(p => p.case === 'behind') && (master?.node ?? problems.find(p => p.case === 'needed')?.values.node);
+  if (outdated) return outdated.values?.other;
+  return problems.some(p => p.case === 'behind') && (master?.node ?? problems.find(p => p.case === 'needed')?.values?.node);
 }
 
 // headline chooses the words for a status. It grades nothing.

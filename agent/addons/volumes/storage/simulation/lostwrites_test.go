@@ -133,6 +133,7 @@ func TestDataPutAsideIsDeletedAfterTheChoice(t *testing.T) {
 		}
 		o.set(o.machine("n2"), up)
 		o.pass(time.Minute)
+		o.replaced = nil // The owner gives it up.
 		o.must("app copy notes --delete-aside")
 		if left := o.machine("n2").glob("aside-*"); len(left)+len(o.record().AsideOn) > 0 {
 			o.violate("%q is left, and known on %q", left, o.record().AsideOn)
