@@ -156,12 +156,13 @@ func TestPageWithoutAMasterSaysEachThingOnce(t *testing.T) {
 			{Code: api.CodeNoFailoverUnready, Case: api.CaseBehind, Severity: api.Critical, Values: api.Values{Node: "pi2", Other: "pi2"}},
 			{Code: api.CodeStandbyUnready, Case: api.CaseBehind, Values: api.Values{Node: "pi2", Other: "pi2"}},
 			{Code: api.CodeNoFailoverSwitchOn, Severity: api.Critical, Values: api.Values{Node: "pi1, pi3"}},
+			{Code: api.CodeBoardLost, Values: api.Values{Node: "pi3"}},
 		}
 	})
 	c.See("The master, pi1, does not answer.")
 	c.has("h1", "Waiting for pi1, so that no write is lost.")
-	if n := c.Eval("document.body.innerText.split('What to do:').length - 1"); n != "1" {
-		t.Errorf("the page advises %s times", n)
+	if n := c.Eval("document.body.innerText.split('What to do:').length - 1"); n != "2" {
+		t.Errorf("the page advises %s times on two hosts", n)
 	}
 	c.Inspect("awaits")
 

@@ -143,7 +143,8 @@ export function byCause(all) {
   const down = causes.flatMap(code => problems.filter(p => p.code?.split('.')[0] === code));
   function causeOf(p) {
     const hosts = hostsOf(p);
-    const followsHost = c => hosts.length > 0 && hosts[repeats.includes(p.code) ? 'some' : 'every'](host => hostsOf(c).includes(host));
+    const toldElsewhere = repeats.includes(p.code) && hosts.every(host => down.some(c => hostsOf(c).includes(host)));
+    const followsHost = c => hosts.length > 0 && hosts[toldElsewhere ? 'some' : 'every'](host => hostsOf(c).includes(host));
     const cause = !p.incident && (p.case === 'behind' && problems.find(c => c.case === p.case) || down.find(followsHost)) || p;
     const incident = problems.filter(other => cause.incident && other.incident === cause.incident);
     return incident.find(leads) ?? incident[0] ?? cause;
