@@ -117,11 +117,11 @@ func (e expectation) missingWriter(answers map[string]*api.BackupWriter, removed
 		warnStopped(w, api.CodeBackupStoppedUnconfigured, "is back without its backup settings", "mount the backup disk on "+r.Node+", and type "+setUp+" there", now)
 	case removed:
 		w.Missing = api.WriterRemoved
-		warnStopped(w, api.CodeBackupStoppedRemoved, "is no longer a member", "mount a backup disk on another host, and type "+setUp+" there", now)
+		warnStopped(w, api.CodeBackupStoppedRemoved, "is no longer a member", "mount a backup disk on the master or a standby, and type "+setUp+" there", now)
 	default:
 		w.Missing = api.WriterAway
 		if now.Sub(since) > r.Every+dueGrace {
-			warnStopped(w, api.CodeBackupStopped, "is out of service, and a backup is overdue", "bring "+r.Node+" back, or type "+setUp+" on another host with a backup disk", now)
+			warnStopped(w, api.CodeBackupStopped, "is out of service, and a backup is overdue", "bring "+r.Node+" back, or type "+setUp+" on the master or a standby with a backup disk", now)
 		}
 	}
 	return w
