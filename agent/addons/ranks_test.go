@@ -223,7 +223,16 @@ func TestPromoteAndDemote(t *testing.T) {
 			t.Errorf("a repeated promotion: %+v", done)
 		}
 		v2.RefusesOrder(api.Order{Verb: api.VerbDemote, To: "v2"}, "cannot demote itself")
+		kept := testcluster.AccessClient(t, w, "v2", api.AccessRequest{Name: "kept", Role: api.Admin, Seconds: 3600}, "n1")
+		token := w.Token("v2", api.TokenSpec{Server: true})
+		_, err := kept.Status(t.Context())
+		w.Check(err)
 		n1.MustOrder(api.Order{Verb: api.VerbDemote, To: "v2"})
+		w.Until(time.Minute, "the credential and the token of v2 have ended", func() bool {
+			_, err := kept.Status(t.Context())
+			stored, _ := n1.State().Trust.Token(token.ID())
+			return err != nil && stored.Revoked
+		})
 		w.Until(time.Minute, "v2 has deleted the key", func() bool { return !v2.HasCA() })
 		v2.RefusesOrder(api.Order{Verb: api.VerbPause}, "only servers")
 		awaitProblem(w, n1, api.CodeKeyExposed, true)

@@ -101,13 +101,36 @@ func (r *Registrar) handleRanks(ctx context.Context, _ string, in ranksRequest) 
 			return d, err
 		}
 	}
-	if !in.Restrict {
-		return d, nil
+	if !in.Restrict { // its change of the CA ends all tokens and credentials
+		return d, r.revokeIssuedOn(ctx, in.Members, in.By)
 	}
 	if err := r.ApplyTrust(r.cluster.Quorum.State().Trust); err != nil {
 		return d, err
 	}
 	return r.beginCA(ctx, in.By, true, d)
+}
+
+// revokeIssuedOn revokes the credentials and tokens that were created on former servers. Root there may have kept them.
+func (r *Registrar) revokeIssuedOn(ctx context.Context, nodes []string, by string) error {
+	for _, node := range nodes {
+		state := r.cluster.Quorum.State()
+		accesses, tokens := state.IssuedOn(node)
+		var commands []quorum.Command
+		for _, name := range accesses {
+			commands = append(commands, quorum.RevokeAccess(name, by))
+		}
+		for _, id := range tokens {
+			if token, _ := state.Trust.Token(id); !token.Revoked && token.Used < token.Uses {
+				commands = append(commands, quorum.RevokeToken(id, by))
+			}
+		}
+		for _, c := range commands {
+			if err := r.cluster.Quorum.Apply(ctx, c); err != nil {
+				return fmt.Errorf("%s is a member now, but what was created there is not revoked: %w; `sudo relevo rotate ca` ends that too", node, err)
+			}
+		}
+	}
+	return nil
 }
 
 // findRanked returns the roster's entry of the host that an order names.
@@ -128,7 +151,7 @@ func (r *Registrar) promote(ctx context.Context, o api.Order, d api.Done) (api.D
 	if err != nil {
 		return d, err
 	}
-	d.Text = o.To + " is a server already; to make it the master, type `sudo relevo switchover " + o.To + "`"
+	d.Text = o.To + " is a server already. `sudo relevo switchover " + o.To + "` makes a standby the master"
 	d.Unchanged = true
 	if member.Rank == "" {
 		return d, nil
@@ -139,6 +162,9 @@ func (r *Registrar) promote(ctx context.Context, o api.Order, d api.Done) (api.D
 	}
 	if now.HasKey && member.Rank == quorum.RankServer {
 		return d, nil
+	}
+	if t := r.cluster.Roster().Trust(); t.CA.Stage == 2 && slices.Contains(t.AwaitingNewCert(), o.To) {
+		return d, fmt.Errorf("promote %s: the CA is being changed; try again in a moment", o.To)
 	}
 	cert, err := r.certifyServer(ctx, member, now.Cert)
 	if err != nil {
@@ -212,7 +238,7 @@ func (r *Registrar) demote(ctx context.Context, o api.Order, d api.Done) (api.Do
 	if _, err := r.storeRanks(ctx, ranksRequest{Members: []string{o.To}, By: o.By}); err != nil {
 		return d, err
 	}
-	d.Text = o.To + " is a member now. It has had the CA's key, so type `sudo relevo rotate ca`"
+	d.Text = o.To + " is a member now, and the credentials and tokens that were created there are revoked. It has had the CA's key, so type `sudo relevo rotate ca`"
 	if len(now.Duties) > 0 {
 		d.Text += ". It " + strings.Join(now.Duties, " and ") + ": move that to a server"
 	}
@@ -222,7 +248,7 @@ func (r *Registrar) demote(ctx context.Context, o api.Order, d api.Done) (api.Do
 // Problems returns what the status has to say of keys and ranks. It reads the roster, which every host has.
 func (r *Registrar) Problems() []api.Problem {
 	t := r.cluster.Roster().Trust()
-	problems := rotationProblems(t)
+	problems := r.rotationProblems(t)
 	if r.cluster.IgnoresCandidate && r.cluster.Identity.Rank() == peer.Member {
 		problems = append(problems, api.Problem{
 			Severity: api.Warning,
@@ -255,7 +281,7 @@ func (r *Registrar) Problems() []api.Problem {
 			Severity: api.Warning,
 			Code:     api.CodeKeyExposed,
 			Values:   api.Values{Node: names},
-			What:     "the CA's key may still be on a former server: " + names,
+			What:     "the CA's key may still be on a disk that " + names + " had as a server",
 			Why:      "whoever gets its disk can act as an admin",
 			Do:       do,
 		})

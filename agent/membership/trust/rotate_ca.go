@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
@@ -352,13 +353,28 @@ func (r *Registrar) caRotation(ctx context.Context, s quorum.State) api.CARotati
 	return out
 }
 
-// rotationProblems returns a problem for the status if a change of the CA waits for members.
-func rotationProblems(t quorum.Trust) []api.Problem {
-	missing := t.AwaitingNewCert()
-	if t.CA.Stage != 2 || len(missing) == 0 {
+// renewalTime is how long a member that is on may take to get a certificate by a new CA.
+const renewalTime = 2 * time.Minute
+
+// rotationProblems returns a problem for the status if a change of the CA waits for members that are off or late.
+func (r *Registrar) rotationProblems(t quorum.Trust) []api.Problem {
+	if t.CA.Stage != 2 {
 		return nil
 	}
-	return []api.Problem{{Severity: api.Warning, Code: api.CodeCAWaits, Values: api.Values{Node: strings.Join(missing, ", ")}, What: "the CA is being changed, and waits for " + strings.Join(missing, ", "),
-		Why: "they have no certificate by the new one yet; until then the old one stays trusted for them",
-		Do:  "switch them on; or `relevo remove` those that are gone for good, or `relevo rotate ca --finish`: they can join again with a token"}}
+	missing := slices.DeleteFunc(t.AwaitingNewCert(), func(node string) bool {
+		member, _ := r.cluster.Member(node)
+		return member.Status == gossip.Alive && r.cluster.Now().Sub(t.CA.At) < renewalTime
+	})
+	if len(missing) == 0 {
+		return nil
+	}
+	names := strings.Join(missing, ", ")
+	return []api.Problem{{
+		Severity: api.Warning,
+		Code:     api.CodeCAWaits,
+		Values:   api.Values{Node: names},
+		What:     "the CA is being changed, and waits for " + names,
+		Why:      "the old CA stays trusted until every member has a certificate by the new one",
+		Do:       "switch " + names + " on. If a host is gone for good: `sudo relevo remove HOST`, or `sudo relevo rotate ca --finish`, after which it needs a token to join again",
+	}}
 }
