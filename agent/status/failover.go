@@ -206,7 +206,7 @@ func (in observations) noStandbyAdvice() (code api.Code, node, do string) {
 	if unheard := in.unheardMembers(); len(unheard) > 0 {
 		return api.CodeNoFailoverSwitchOn, boards(unheard).Node, "switch " + strings.Join(unheard, " and ") + " on: a host that can run the control plane becomes a standby"
 	}
-	do = "add a second host that can run the control plane: `sudo relevo token create --server` here, `sudo relevo join TOKEN` there"
+	do = "add a second host that can run the control plane: `sudo relevo token create --server` on the master, `sudo relevo join TOKEN` on the new host"
 	if host := in.deployableHost(); host != "" {
 		do = "`sudo relevo deploy k3s --standby " + host + "` makes that host a standby, if it has the memory; or " + do
 	}
