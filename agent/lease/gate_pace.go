@@ -43,7 +43,8 @@ func (p *pace) note(now, lag Time) {
 	if p.contrary < paceWrites || now < max(p.contrarySince+paceTime, p.keptUntil) {
 		return
 	}
-	p.slow, p.contrary = !p.slow, 0
+	p.slow = !p.slow
+	p.contrary = 0
 	if p.slow {
 		p.keptUntil = now + leastSlowTime
 	}
@@ -56,7 +57,8 @@ func (g *Gate) measurePace(now Time, node string, revision int64) {
 		case o.role != member || o.revision >= revision:
 		case o.Node != node:
 			if o.pace.behind == 0 {
-				o.pace.behind, o.pace.behindAt = revision, now
+				o.pace.behind = revision
+				o.pace.behindAt = now
 			}
 		case o.pace.behind == 0:
 			if !slices.ContainsFunc(g.offers, func(other offer) bool { return other.role == member && other.revision >= revision }) {
