@@ -101,7 +101,7 @@ func (r *Registrar) handleRanks(ctx context.Context, _ string, in ranksRequest) 
 			return d, err
 		}
 	}
-	if !in.Restrict { // its change of the CA ends all tokens and credentials
+	if !in.Restrict { // Restricting needs no revocation: it changes the CA, which ends all tokens and credentials.
 		return d, r.revokeIssuedOn(ctx, in.Members, in.By)
 	}
 	if err := r.ApplyTrust(r.cluster.Quorum.State().Trust); err != nil {
