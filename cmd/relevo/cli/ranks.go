@@ -19,7 +19,8 @@ func newPromoteCommand(a *App) *cobra.Command {
 func newDemoteCommand(a *App) *cobra.Command {
 	return newRankCommand(a, api.VerbDemote, "Make a server a member",
 		"Make a server that is no candidate a member: it deletes the CA's key, and root there can only read.\n"+
-			"It may have kept a copy, so `relevo status` then asks for `relevo rotate ca`.")
+			"The tokens and credentials that were created there are revoked.\n"+
+			"It may have kept a copy of the key, so `relevo status` then asks for `relevo rotate ca`.")
 }
 
 func newRankCommand(a *App, verb api.Verb, short, long string) *cobra.Command {

@@ -17,7 +17,7 @@ var volumeOrders = []appOrder{
 			"`relevo lost` or the fence device; with --auto-failover by themselves. At a terminal the command asks\n" +
 			"which you want. The PersistentVolumes are replaced, and no manifest in the namespace changes.\n" +
 			"Claims on several hosts are first moved to one, which restarts their pods; other pods keep running.\n" +
-			"New claims on that host are added automatically."},
+			"New claims on that host are added automatically. Pods that cannot leave their host get hourly copies."},
 	{api.VerbVolumeUnprotect, "Stop protecting a namespace, or accept that it is unprotected",
 		"Give the claims of a namespace ordinary PersistentVolumes again, on the host that has their data.\n" +
 			"Pods keep running. `relevo status` no longer warns of the namespace, also if it was never protected."},
