@@ -54,6 +54,7 @@ func TestDomains(t *testing.T) {
 		}
 		w.CutBetween(home, school, false)
 		listForeign(w, time.Minute, "photos.home", school...)
+		listForeign(w, time.Minute, "timetable.school", n2, v3)
 		if after, err := os.Stat(book); err != nil || !after.ModTime().Equal(before.ModTime()) {
 			t.Errorf("the book was written though no peering changed (%v)", err)
 		}

@@ -27,13 +27,13 @@ var rightsOfRoutes = map[rpc.Rights]string{
 		volumes/lease/renew`,
 	rpc.MemberToServer: `apps/list apps/order backup/expectation deploy/file deploy/keys notify/list pods/losses trust/next-ca update/node
 		volumes/departures volumes/list volumes/shutdown workloads/list workloads/moves workloads/summary`,
-	rpc.Servers: `access access/issue access/list acknowledged address address/yielded hostfence/hold hostfence/record
-		hostfence/status job/step lease/confirmers lease/pledge lease/release lease/renew lease/report losses/acknowledge
+	rpc.Servers: `access access/issue access/list acknowledged address address/yielded domains/record hostfence/hold
+		hostfence/record hostfence/status job/step lease/confirmers lease/pledge lease/release lease/renew lease/report losses/acknowledge
 		note order pods/witness poweroff/announce trust/admit trust/duties trust/promote trust/ranks trust/token
 		trust/tokens trust/unseat vip/state volumes/lease/cover volumes/lease/pause volumes/lease/surrender
 		volumes/lease/witness`,
 	rpc.AmongServers: `apps/log backup/begin backup/examine backup/generated-keys backup/keys backup/read backup/restore check clients
-		domains/certify domains/record domains/sign facts job/stop lease/pair poweroff/stop replica/ spread/ingress
+		domains/certify domains/sign facts job/stop lease/pair poweroff/stop replica/ spread/ingress
 		switchover/prepare switchover/presence switchover/prove switchover/target synchronous/store trust/ca-key
 		trust/candidacy web/certificate`,
 }

@@ -95,7 +95,7 @@ func (e *Manager) Register(mux *rpc.Mux) {
 	mux.Port.Domains = e
 	mux.Questions = append(mux.Questions, server.Answer(api.PathDomains, e.Domains))
 	rpc.Handle(mux, PathNews, rpc.Anybody, e.handleNews)
-	rpc.Handle(mux, PathRecord, rpc.AmongServers, e.handleRecord)
+	rpc.Handle(mux, PathRecord, rpc.Servers, e.handleRecord)
 	rpc.Handle(mux, PathCertify, rpc.AmongServers, e.handleCertify)
 	rpc.Handle(mux, PathSign, rpc.AmongServers, e.handleSign)
 }

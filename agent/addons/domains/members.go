@@ -113,13 +113,17 @@ func (e *Manager) fetchNews(ctx context.Context, node string) {
 	}
 }
 
-// otherServers returns those that are alive.
-func (e *Manager) otherServers() []gossip.Member {
+// otherMembers returns those that are alive.
+func (e *Manager) otherMembers() []gossip.Member {
 	roster := e.cluster.Roster().Trust()
 	return slices.DeleteFunc(e.cluster.KnownMembers(), func(m gossip.Member) bool {
 		_, enrolled := roster.Member(m.Node)
-		return !enrolled || !e.cluster.IsServer(m.Node) || m.Node == e.node || m.Status != gossip.Alive
+		return !enrolled || m.Node == e.node || m.Status != gossip.Alive
 	})
+}
+
+func (e *Manager) otherServers() []gossip.Member {
+	return slices.DeleteFunc(e.otherMembers(), func(m gossip.Member) bool { return !e.cluster.IsServer(m.Node) })
 }
 
 // followMembers asks the members that have another book, or lists at first hand, until ctx ends.
@@ -167,7 +171,7 @@ func (e *Manager) fetchAllNews(ctx context.Context) {
 func (e *Manager) commit(ctx context.Context, r peering.Record) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	for _, m := range e.otherServers() {
+	for _, m := range e.otherMembers() {
 		wg.Go(func() { _ = e.cluster.Ask(ctx, m.Node, PathRecord, r, &cluster.Empty{}) })
 	}
 	e.mergeRecords(r)
