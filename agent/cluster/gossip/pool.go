@@ -80,6 +80,7 @@ type Pool struct {
 	changes   chan struct{} // these three have a buffer of one
 	newTags   chan struct{}
 	restart   chan string
+	heard     chan string
 	conflicts *conflicts
 	ring      *memberlist.Keyring
 
@@ -118,7 +119,7 @@ func New(cfg Config) (*Pool, error) {
 		cfg.Log.Error("the stored addresses of the members cannot be read: only configured and discovered ones are tried", "err", err)
 	}
 	return &Pool{cfg: cfg, log: cfg.Log, ring: ring,
-		changes: make(chan struct{}, 1), newTags: make(chan struct{}, 1), restart: make(chan string, 1),
+		changes: make(chan struct{}, 1), newTags: make(chan struct{}, 1), restart: make(chan string, 1), heard: make(chan string, perRound),
 		conflicts: newConflicts(cfg), tags: maps.Clone(cfg.Tags), peers: peers}, nil
 }
 

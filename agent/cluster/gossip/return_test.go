@@ -30,3 +30,31 @@ func TestReturnThroughRestartedMember(t *testing.T) {
 		})
 	}
 }
+
+// TestHeardMemberReturns: a member that calls is back long before the pool would have tried it.
+func TestHeardMemberReturns(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		l := newLab(t, dir)
+		a := l.start("a", 1)
+		b := l.start("b", 2, addr(1))
+		c := l.start("c", 3, addr(1))
+		l.eventually("three joined", time.Minute, allSee(a, b, c))
+		links := func(change func(from, to string)) {
+			for _, other := range []string{ip(1), ip(2)} {
+				change(other, ip(3))
+				change(ip(3), other)
+			}
+		}
+		for range 5 { // the pool may try it just then
+			links(l.nw.Cut)
+			l.eventually("c is missed", 2*time.Minute, func() bool { return a.sees("c") == Failed && c.sees("a") == Failed })
+			time.Sleep(2 * time.Minute)
+			links(l.nw.Heal)
+			a.Heard("c")
+			l.eventually("c is back", 5*time.Second, func() bool { return a.sees("c") == Alive })
+			l.eventually("all know it", time.Minute, allSee(a, b, c))
+		}
+		stopAll(a, b, c)
+	})
+}

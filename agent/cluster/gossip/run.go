@@ -253,8 +253,36 @@ func (p *Pool) rejoin(ctx context.Context, s *serf.Serf) {
 		default:
 			retry.Reset()
 		}
-		if !wait.For(ctx, pause/2+rand.N(pause)) {
+		if !p.callBackFor(ctx, s, pause/2+rand.N(pause)) {
 			return
+		}
+	}
+}
+
+// Heard tells the pool that a member has shown itself in another way than by gossip.
+func (p *Pool) Heard(node string) {
+	select {
+	case p.heard <- node:
+	default: // its next connection tells it again
+	}
+}
+
+// callBackFor spends a pause on joining the failed members that are [Pool.Heard]. Serf would try one of them only every
+// 30 s. It returns false when ctx ends.
+func (p *Pool) callBackFor(ctx context.Context, s *serf.Serf, pause time.Duration) bool {
+	end := time.After(pause)
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-end:
+			return true
+		case node := <-p.heard:
+			if m, known := p.Member(node); known && m.Status == Failed {
+				_, err := s.Join([]string{net.JoinHostPort(m.Addr, strconv.Itoa(m.Port))}, true)
+				p.log.Debug("joining a member that has called", "node", node, "err", err)
+				wait.For(ctx, firstWait)
+			}
 		}
 	}
 }

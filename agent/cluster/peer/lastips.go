@@ -56,6 +56,9 @@ func (w *lastIPs) alternative(node, addr string) string {
 // one are dead or soon will be, so the idle ones are closed.
 func (p *Port) noteAddress(node string, from net.Addr) {
 	p.presences.note(node, Proven)
+	if p.cfg.Heard != nil {
+		p.cfg.Heard(node)
+	}
 	if p.lastIPs.note(node, from) {
 		p.dropIdle(node)
 	}

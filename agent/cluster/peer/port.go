@@ -57,7 +57,9 @@ type PortConfig struct {
 	// Friend reports whether an IP address is a member's. Handshakes from there have places of
 	// their own, which no other address can take. It must be quick. nil = no address is.
 	Friend func(ip string) bool
-	Log    *slog.Logger
+	// Heard is told of each node that has connected and authenticated. It must be quick. It may be nil.
+	Heard func(node string)
+	Log   *slog.Logger
 }
 
 // Port is the one port on which an agent is reached by the others, and through which it calls them.
