@@ -90,6 +90,7 @@ type JobBoard struct {
 	Role     Role     `json:"role"`
 	Why      string   `json:"why"`
 	Promoted bool     `json:"promoted,omitempty"` // it becomes a server, by a step of another host
+	Silent   bool     `json:"silent,omitempty"`   // it does not answer, so the job leaves it out
 	Warnings []string `json:"warnings,omitempty"`
 	Goes     []string `json:"goes,omitempty"`  // the data that is deleted
 	Files    []string `json:"files,omitempty"` // that a change of the virtual IP edits

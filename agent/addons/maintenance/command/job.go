@@ -206,9 +206,12 @@ func showRemarks(p *cli.Printer, job *api.Job) {
 	for _, text := range job.Obstacles {
 		p.Line(cli.Span{Colour: cli.Red, Text: "Not possible: "}, cli.Span{Text: text})
 	}
-	if len(job.Obstacles) == 0 && len(job.Steps) == 0 {
+	switch isEmpty := len(job.Obstacles) == 0 && len(job.Steps) == 0; {
+	case isEmpty && slices.ContainsFunc(job.Boards, func(b api.JobBoard) bool { return b.Silent }):
+		p.Text("The hosts that answer need no change. Switch the others on, and type this again.")
+	case isEmpty:
 		p.Text("Nothing is missing.")
-	} else if p.Len() > before {
+	case p.Len() > before:
 		p.Line()
 	}
 }

@@ -55,3 +55,16 @@ func TestPromotionIsAChange(t *testing.T) {
 		t.Error(p.String())
 	}
 }
+
+func TestSilentHostMayLackSomething(t *testing.T) {
+	vip := netip.MustParsePrefix("192.0.2.250/24")
+	master := plan.Board{Node: "pi1", Name: "pi1", Version: "v1.36.3+k3s1", ServerUnit: true, AgentUnit: true, CA: "ours", Candidate: true, Standby: true, Server: true,
+		VIP: vip, Joins: vip.Addr().String(), Memory: 4 << 30, Networks: []netip.Prefix{vip}, API: &plan.APIFacts{Advertised: []netip.Addr{vip.Addr()}}}
+	silent := plan.Board{Node: "pi2", Absent: "it does not answer", Silent: true}
+	cluster := plan.Cluster{Here: "pi1", Master: "pi1", Served: true, Boards: []plan.Board{master, silent}}
+	p := new(cli.Printer)
+	showPlan(p, plan.Cast(cluster, api.DeploySpec{}).Job(plan.Release{}, vip).Public())
+	if text := p.String(); strings.Contains(text, "Nothing is missing") || !strings.Contains(text, "Switch the others on") {
+		t.Error(text)
+	}
+}

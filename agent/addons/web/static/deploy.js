@@ -16,7 +16,7 @@ export function picture(plan) {
     plan.version && h('p', `k3s ${plan.version}`, plan.from && [', ', t('deploy.from'), ' ', h('code', plan.from)]),
     plan.pod_network && h('p', t('deploy.networks', {pods: plan.pod_network, services: plan.service_network})),
     h('div', notes('warning', plan.warnings), h('div', {role: 'alert'}, notes('critical', plan.obstacles))),
-    !plan.obstacles && !plan.steps.length && h('p', t('deploy.nothing')),
+    !plan.obstacles && !plan.steps.length && !plan.boards.some(b => b.silent) && h('p', t('deploy.nothing')),
   ];
 }
 

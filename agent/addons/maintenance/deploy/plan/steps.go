@@ -190,7 +190,7 @@ func (d *Draft) describe(j *jobs.Builder, files Release) {
 	order := []api.Role{api.RoleMaster, api.RoleStandby, api.RoleWorker, api.RoleVoter}
 	for _, role := range order {
 		for _, b := range d.boardsWhere(func(b *Board) bool { return d.hasRole(b, role) }) {
-			out := api.JobBoard{Node: b.Node, Role: role, Why: d.roles[b.Node].why, Promoted: d.needsPromotion(b)}
+			out := api.JobBoard{Node: b.Node, Role: role, Why: d.roles[b.Node].why, Promoted: d.needsPromotion(b), Silent: b.Silent}
 			if d.needsChange(b) {
 				out.Warnings = b.warnings(d.runsServer(b))
 			}
