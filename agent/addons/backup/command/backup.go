@@ -259,7 +259,7 @@ func showBackups(p *cli.Printer, all api.Backups, args []string) {
 	case len(args) > 0:
 		p.Text("%s has no file called relevo-CLUSTER-TIME.tar.gz.", args[0])
 	case all.Missing == nil:
-		p.Text("No member has a record of a backup. On the host with the disk, `sudo relevo backup /media/usb` writes one, and `sudo relevo backup list /media/usb` lists those that are there.")
+		p.Text("No member has a record of a backup. On a server with the disk, `sudo relevo backup /media/usb` writes one, and `sudo relevo backup list /media/usb` lists those that are there.")
 	}
 	for _, w := range all.Writers {
 		if w.Folder != "" {

@@ -142,7 +142,7 @@ func targetsCode(targets []api.NotifyTarget) int {
 
 func showNotifications(p *cli.Printer, n api.Notifications) {
 	if len(n.Targets) == 0 {
-		p.Text("The cluster has no notification target: `sudo relevo notify add URL` adds one.")
+		p.Text("The cluster has no notification target: `sudo relevo notify add URL` on a server adds one.")
 		return
 	}
 	var rows [][]cli.Span
