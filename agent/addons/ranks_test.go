@@ -238,6 +238,12 @@ func TestPromoteAndDemote(t *testing.T) {
 		awaitProblem(w, n1, api.CodeKeyExposed, true)
 		former := n1.Identity().IssuingCA()
 		w.RotateCA(api.Order{})
+		w.Until(time.Minute, "the change of the CA has ended", func() bool {
+			if p, alarmed := n1.ProblemWith(api.CodeCAWaits); alarmed {
+				t.Fatalf("all hosts are on, and the status says: %s", p.What)
+			}
+			return n1.Identity().IssuedBy() != former && n1.State().Trust.CA.Stage == 0
+		})
 		w.OneCA(former, w.Hosts...)
 		awaitProblem(w, n1, api.CodeKeyExposed, false)
 		checkServers(t, v2, "n1", "n4")
@@ -255,6 +261,10 @@ func TestHostOfInitDies(t *testing.T) {
 		w.Missed("n1")
 		n2.RefusesOrder(api.Order{Verb: api.VerbRotate, To: "ca"}, "must be on two servers")
 		token := w.Token("n2", api.TokenSpec{Node: "n1", Replace: true})
+		w.Until(time.Minute, "nobody is told to switch the old host on", func() bool {
+			lost, _ := n2.ProblemWith(api.CodeBoardLost)
+			return strings.HasPrefix(lost.Do, "keep it off")
+		})
 		n1.Wipe()
 		n1.JoinAndBoot(token, "v3")
 		w.Steady("n2", 2)

@@ -239,7 +239,7 @@ func adviseNewCard(p *api.Problem, node string) {
 	}
 	p.Do = fmt.Sprintf("%[1]s is on, but relevo does not run. If it has a new card: unplug it, type `sudo relevo token create --replace %[1]s --off`, "+
 		"plug it in, and join it. With its old card: `sudo systemctl start relevo` there, unless it is shutting down or booting. "+
-		"If another device has its address: %[2]s", node, p.Do)
+		"If another device has taken its address, %[1]s itself is off: %[2]s", node, p.Do)
 }
 
 // adviseAccepting leads to the cause where hosts take connections, and do not answer.

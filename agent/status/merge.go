@@ -17,26 +17,27 @@ import (
 
 // observations holds everything that a status is made of.
 type observations struct {
-	own           api.Status // what this host knows without the others
-	candidate     *config.Candidate
-	heardVIP      netip.AddrPort // of the master, as this host last heard; invalid = not known
-	view          cluster.View
-	viewErr       error // why view is empty
-	maxLag        time.Duration
-	unknownCA     bool // other members showed certificates of a CA that this host does not know
-	answers       map[string]Summary
-	failed        map[string]error // members that did not answer
-	members       []gossip.Member
-	nodes         []kubeNode // none = not known
-	ownProblems   []api.Problem
-	remembered    map[string]hostProblems  // by member
-	clocks        map[string]time.Duration // how far ahead those members are whose clock is far from the others
-	restarting    []string                 // members that reboot on purpose
-	knocks        knocks
-	past          past
-	ports         string            // relevo's, in words
-	unplugged     []string          // the interfaces of a host that has no network at all
-	missingWriter *api.BackupWriter // of backups; nil = none
+	own             api.Status // what this host knows without the others
+	candidate       *config.Candidate
+	heardVIP        netip.AddrPort // of the master, as this host last heard; invalid = not known
+	view            cluster.View
+	viewErr         error // why view is empty
+	maxLag          time.Duration
+	unknownCA       bool // other members showed certificates of a CA that this host does not know
+	answers         map[string]Summary
+	failed          map[string]error // members that did not answer
+	members         []gossip.Member
+	nodes           []kubeNode // none = not known
+	ownProblems     []api.Problem
+	remembered      map[string]hostProblems  // by member
+	clocks          map[string]time.Duration // how far ahead those members are whose clock is far from the others
+	restarting      []string                 // members that reboot on purpose
+	awaitingNewHost []string                 // members in whose place a token lets a new host join
+	knocks          knocks
+	past            past
+	ports           string            // relevo's, in words
+	unplugged       []string          // the interfaces of a host that has no network at all
+	missingWriter   *api.BackupWriter // of backups; nil = none
 }
 
 // Status returns the state of the cluster as this host and the other members see it.
@@ -70,6 +71,7 @@ func (r *Reporter) observe(ctx context.Context, patience patience) observations 
 			in.restarting = append(in.restarting, m.Node)
 		}
 	}
+	in.awaitingNewHost = r.cluster.Quorum.State().Trust.Replaceable(r.cluster.Now())
 	in.missingWriter = r.missingWriter(answers)
 	in.ports = r.portsInWords()
 	in.knocks = r.knockAtSilent(ctx, in)

@@ -198,6 +198,9 @@ func (in observations) hasServices() bool {
 }
 
 func (in observations) lostAdvice(node string) string {
+	if slices.Contains(in.awaitingNewHost, node) {
+		return "keep it off, and let its new host join with the token that was created for that"
+	}
 	if in.hasServices() {
 		return fmt.Sprintf("check its power and its network; if it is gone for good, pull its plug and type "+
 			"`sudo relevo remove %[1]s --off`, or `sudo relevo token create --replace %[1]s --off` for a new host", node)

@@ -153,7 +153,7 @@ func (s State) createdVia(by string) []string {
 
 // IssuedOn returns what could let somebody who has stolen a member's host back in: the names of the accesses and the
 // IDs of the tokens that were created through that member, and the token with which it joined. They are revoked if the
-// member is removed by force.
+// member is demoted, or removed by force.
 func (s State) IssuedOn(node string) (accesses, tokens []string) {
 	viaNode := func(members []string) bool { return slices.Contains(members, node) }
 	for _, access := range s.Access {

@@ -41,7 +41,7 @@ const (
 	OpTokenRevoke Op = "token-revoke" // ID or none, By
 	OpAdmit       Op = "admit"        // ID, Node, Key
 	OpEnrol       Op = "enrol"        // Node, Key, Rank
-	OpRank        Op = "rank"         // Nodes, Rank, By
+	OpRank        Op = "rank"         // Nodes, Rank, By, Force
 	OpRemove      Op = "remove"       // Node, By, Why, Force
 	OpGossipKeys  Op = "gossip-keys"  // Epoch, Keys
 	OpReplace     Op = "replace"      // Node, Key, Rank, By

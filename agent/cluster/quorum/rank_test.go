@@ -34,3 +34,23 @@ func TestFormerServers(t *testing.T) {
 	x.do(EndCA(x.s.Trust.CA), "")
 	exposed("n2")
 }
+
+// TestDemotionRevokes: one command lowers the rank, and ends what root there may have kept.
+func TestDemotionRevokes(t *testing.T) {
+	now := time.Date(2026, 11, 25, 12, 0, 0, 0, time.UTC)
+	x := &changes{t: t, s: State{Cluster: "home"}, now: now}
+	x.do(Enrol("n1", key(1), RankServer), "")
+	x.do(Enrol("n2", key(2), RankServer), "")
+	for name, by := range map[string]string{"MADEONN1": "ann@n1", "MADEONN2": "eve@n2"} {
+		x.do(NewToken(Token{ID: name, Key: key(9), Until: now.Add(time.Hour), Uses: 5}, by), "")
+		x.do(GiveAccess(Access{Name: name, Serial: "1", Role: "admin", Expires: now.Add(time.Hour), By: by}), "")
+	}
+	demotion := SetRank([]string{"n2"}, RankMember, "ann@n1")
+	demotion.Force = true
+	x.do(demotion, "")
+	x.do(Admit("MADEONN2", "n3", key(3)), "was withdrawn")
+	x.do(Admit("MADEONN1", "n3", key(3)), "")
+	if len(x.s.Access) != 1 || x.s.Access[0].Name != "MADEONN1" {
+		t.Errorf("the credentials are %+v", x.s.Access)
+	}
+}

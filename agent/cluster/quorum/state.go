@@ -218,9 +218,10 @@ func (s State) apply(c Command) (State, error) {
 		if err != nil {
 			return refuse("%w", err)
 		}
-		if c.Op == OpRemove && c.Force {
-			issued, _ := s.IssuedOn(c.Node)
-			s.Access = slices.DeleteFunc(slices.Clone(s.Access), func(x Access) bool { return slices.Contains(issued, x.Name) })
+		for _, node := range c.distrusted() {
+			accesses, tokens := s.IssuedOn(node)
+			s.Access = slices.DeleteFunc(slices.Clone(s.Access), func(x Access) bool { return slices.Contains(accesses, x.Name) })
+			trust.revokeTokens(tokens)
 		}
 		s.Trust = trust
 		if c.Op == OpCA {

@@ -126,6 +126,16 @@ func (t Trust) Member(node string) (Enrolled, bool) {
 	return t.Members[i], true
 }
 
+// Replaceable lists the members in whose place a token lets another host join at a time.
+func (t Trust) Replaceable(at time.Time) (nodes []string) {
+	for _, token := range t.Tokens {
+		if token.Replace && !token.unusable(at) {
+			nodes = append(nodes, token.Node)
+		}
+	}
+	return nodes
+}
+
 // Guest reports whether a member is a guest, which decides nothing.
 func (t Trust) Guest(node string) bool {
 	m, _ := t.Member(node)
@@ -269,13 +279,6 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		return t, err
 
 	case OpRemove:
-		_, issued := s.IssuedOn(c.Node)
-		if c.Force && len(issued) > 0 {
-			t.Tokens = slices.Clone(t.Tokens)
-			for i := range t.Tokens {
-				t.Tokens[i].Revoked = t.Tokens[i].Revoked || slices.Contains(issued, t.Tokens[i].ID)
-			}
-		}
 		var err error
 		if t.Removed, err = t.withRemoved(c, c.Why); err != nil {
 			return t, err
@@ -297,6 +300,14 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		t.Gossip.Known = rotationDue
 	}
 	return t, nil
+}
+
+// revokeTokens copies the slice, which earlier states share.
+func (t *Trust) revokeTokens(ids []string) {
+	t.Tokens = slices.Clone(t.Tokens)
+	for i, token := range t.Tokens {
+		t.Tokens[i].Revoked = token.Revoked || slices.Contains(ids, token.ID)
+	}
 }
 
 var errCAChanging = errors.New("the CA is being changed, and what is created now would end with the old CA: try again in some seconds; `relevo rotate status` shows the progress")

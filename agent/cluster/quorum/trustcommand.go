@@ -44,6 +44,17 @@ func (c Command) checkTrust() error {
 	return nil
 }
 
+// distrusted returns the members for which a command also revokes what [State.IssuedOn] lists.
+func (c Command) distrusted() []string {
+	switch {
+	case c.Force && c.Op == OpRemove:
+		return []string{c.Node}
+	case c.Force && c.Op == OpRank:
+		return c.Nodes
+	}
+	return nil
+}
+
 // NewToken returns the command that creates a join token.
 func NewToken(token Token, by string) Command {
 	return Command{Op: OpToken, Token: &token, By: sanitize.Line(by, maxText)}

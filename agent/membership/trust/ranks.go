@@ -93,7 +93,9 @@ func (r *Registrar) storeRanks(ctx context.Context, in ranksRequest) (api.Done, 
 }
 
 func (r *Registrar) handleRanks(ctx context.Context, _ string, in ranksRequest) (d api.Done, err error) {
-	for _, c := range []quorum.Command{quorum.SetRank(in.Servers, quorum.RankServer, in.By), quorum.SetRank(in.Members, quorum.RankMember, in.By)} {
+	demotion := quorum.SetRank(in.Members, quorum.RankMember, in.By)
+	demotion.Force = !in.Restrict // The caller may hold such a credential. The change of the CA ends them all.
+	for _, c := range []quorum.Command{quorum.SetRank(in.Servers, quorum.RankServer, in.By), demotion} {
 		if len(c.Nodes) == 0 {
 			continue
 		}
@@ -101,36 +103,13 @@ func (r *Registrar) handleRanks(ctx context.Context, _ string, in ranksRequest) 
 			return d, err
 		}
 	}
-	if !in.Restrict { // Restricting needs no revocation: it changes the CA, which ends all tokens and credentials.
-		return d, r.revokeIssuedOn(ctx, in.Members, in.By)
+	if !in.Restrict {
+		return d, nil
 	}
 	if err := r.ApplyTrust(r.cluster.Quorum.State().Trust); err != nil {
 		return d, err
 	}
 	return r.beginCA(ctx, in.By, true, d)
-}
-
-// revokeIssuedOn revokes the credentials and tokens that were created on former servers. Root there may have kept them.
-func (r *Registrar) revokeIssuedOn(ctx context.Context, nodes []string, by string) error {
-	for _, node := range nodes {
-		state := r.cluster.Quorum.State()
-		accesses, tokens := state.IssuedOn(node)
-		var commands []quorum.Command
-		for _, name := range accesses {
-			commands = append(commands, quorum.RevokeAccess(name, by))
-		}
-		for _, id := range tokens {
-			if token, _ := state.Trust.Token(id); !token.Revoked && token.Used < token.Uses {
-				commands = append(commands, quorum.RevokeToken(id, by))
-			}
-		}
-		for _, c := range commands {
-			if err := r.cluster.Quorum.Apply(ctx, c); err != nil {
-				return fmt.Errorf("%s is a member now, but what was created there is not revoked: %w; `sudo relevo rotate ca` ends that too", node, err)
-			}
-		}
-	}
-	return nil
 }
 
 // findRanked returns the roster's entry of the host that an order names.
