@@ -57,7 +57,7 @@ func (a *agent) wire() {
 		Overrides: mastership.Overrides{Exit: a.opts.Exit, Fence: a.opts.Fence, Probe: a.opts.Probe},
 	}))
 	a.synchronous = add(a, synchronous.New(c, h, a.mastership, a.readiness, a.timeline))
-	ledger := add(a, losses.New(c, h, a.readiness))
+	ledger := add(a, losses.New(c, h, a.mastership, a.readiness))
 	a.bonder = add(a, pair.New(c, h, a.mastership, a.readiness, ledger, a.timeline))
 	a.registry.reports.Pair = a.bonder
 	add(a, reconnect.New(c, h))

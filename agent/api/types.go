@@ -155,9 +155,23 @@ type Pair struct {
 	Armed      bool   `json:"armed"`             // the standby takes over if the master is lost
 	Partner    string `json:"partner,omitempty"` // the other host, while there is a bond with it
 	Why        string `json:"why,omitempty"`     // it is not armed; "" = that is about to change, or depends on the standby
+	// Obstacle is the kind of Why; "" = a wrong setting, or the standby's doubt that the master is lost.
+	Obstacle PairObstacle `json:"obstacle,omitempty"`
 	// Stranded means that the master waits for Partner, which may have taken over.
 	Stranded bool `json:"stranded,omitempty"`
 }
+
+// PairObstacle is a kind of reason for which two hosts have no bond.
+type PairObstacle string
+
+// The obstacles.
+const (
+	PairNoTiebreaker     PairObstacle = "no-tiebreaker"
+	PairCannotAsk        PairObstacle = "cannot-ask"
+	PairTiebreakerSilent PairObstacle = "tiebreaker-silent"
+	PairIsolated         PairObstacle = "isolated"
+	PairAsynchronous     PairObstacle = "asynchronous"
+)
 
 // Survival tells whether the cluster would survive its master. Unlike [Failover], it rests only on what the master,
 // its successor and the voters have just said of themselves.
@@ -300,6 +314,8 @@ type Member struct {
 	Status  string `json:"status"`  // alive, failed, left, leaving
 	Role    Role   `json:"role"`
 	Voter   bool   `json:"voter"` // in the raft configuration
+	// Waits means that this standby holds the term, and serves as soon as it may.
+	Waits bool `json:"waits,omitempty"`
 	// Reserve means that it may vote and has no vote: it gets one when another voter is needed.
 	Reserve   bool   `json:"reserve,omitempty"`
 	Arbiter   bool   `json:"arbiter"`          // leads the voters

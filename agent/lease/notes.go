@@ -42,6 +42,11 @@ func LastingNote(holder string) string {
 	return "no acknowledged write is lost but Leases and Events, since " + holder + " has each"
 }
 
+// TwoMastersNote is added to a term that began by the tiebreaker while its previous holder went on. It voids [LastingNote].
+func TwoMastersNote(previous string) string {
+	return "writes are lost: " + previous + " went on as the master, too, until it heard of this term"
+}
+
 // NoteOn returns a [Judgement]'s note on the candidate node, or "" if the arbiter has no verdict on it. The notes begin
 // with one for each verdict, in the same order.
 func NoteOn(node string, verdicts []Verdict, notes []string) string {

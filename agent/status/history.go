@@ -12,6 +12,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/quorum"
+	"relevo.dev/relevo/agent/lease"
 	"relevo.dev/relevo/agent/util/sanitize"
 )
 
@@ -120,6 +121,9 @@ func changeOf(h quorum.Change) api.Change {
 		Reason:    h.Reason,
 		Notes:     h.Notes,
 		Released:  h.Released,
+	}
+	if h.HadTwoMasters() {
+		c.Notes = slices.DeleteFunc(slices.Clone(h.Notes), func(note string) bool { return note == lease.LastingNote(h.Holder) })
 	}
 	if silent, ok := h.SilentFor(); ok && !h.Released {
 		c.FailedAt = sanitize.Time(h.At.Add(-silent))

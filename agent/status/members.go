@@ -33,6 +33,7 @@ func (r *Reporter) Members(ctx context.Context) (api.Members, error) {
 			Address:    address,
 			Status:     string(m.Status),
 			Role:       roleInTerm(m, v),
+			Waits:      m.Node == v.Holder && !v.Released && m.Status == gossip.Alive && gossipedRole(m) == api.RoleStandby,
 			Voter:      voters[m.Node],
 			Reserve:    len(v.Servers) > 0 && inReserve(m, voters[m.Node]),
 			Arbiter:    m.Node == v.Arbiter,

@@ -3,7 +3,6 @@ package status
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
@@ -95,7 +94,9 @@ func (in observations) unarmedProblem(s api.Status, blockers lease.Blockers) *ap
 		return nil
 	}
 	why := pair.Why
+	obstacle := pair.Obstacle
 	if why == "" && !in.isSynchronous(s.Failover.To) {
+		obstacle = api.PairAsynchronous
 		why = "the tiebreaker needs synchronous replication"
 	}
 	if why == "" {
@@ -107,21 +108,21 @@ func (in observations) unarmedProblem(s api.Status, blockers lease.Blockers) *ap
 			Do:       "wait some seconds",
 		}
 	}
-	return criticalProblem(api.CodeNoFailoverTiebreaker, about{Node: s.Failover.To, Name: pair.Tiebreaker}, "a failover would not work now", why, pairAdvice(why))
+	return criticalProblem(api.CodeNoFailoverTiebreaker, about{Node: s.Failover.To, Name: pair.Tiebreaker}, "a failover would not work now", why, pairAdvice(obstacle))
 }
 
 // pairAdvice tells what to do about the reason for which a pair has no bond.
-func pairAdvice(why string) string {
-	switch {
-	case strings.Contains(why, "does not answer"):
+func pairAdvice(obstacle api.PairObstacle) string {
+	switch obstacle {
+	case api.PairTiebreakerSilent:
 		return "switch that device on, or wait if it reboots. If it is the wrong one, correct `tiebreaker` " + api.InConfig
-	case strings.Contains(why, "does not hear"):
+	case api.PairIsolated:
 		return "plug both hosts into one switch, or turn its isolation of ports or clients off"
-	case strings.Contains(why, "synchronous"):
+	case api.PairAsynchronous:
 		return "on both hosts, " + api.SetSynchronous
-	case strings.Contains(why, "has no tiebreaker"):
+	case api.PairNoTiebreaker:
 		return api.TiebreakerSteps
-	case strings.Contains(why, "cannot ask"):
+	case api.PairCannotAsk:
 		return "`sudo relevo doctor` there tells more; if the tiebreaker is the wrong one, correct it " + api.InConfig
 	}
 	return "correct that " + api.InConfig + ", then `sudo systemctl restart relevo`; `sudo relevo doctor` there may tell more"

@@ -184,6 +184,9 @@ func TestPairBlackout(t *testing.T) {
 		w.CutAllPower()
 		n1.Boot()
 		awaitCritical(n1, api.CodePartnerAwaited)
+		if all, err := n1.Ask().Members(t.Context()); err != nil || !all.Members[0].Waits {
+			t.Errorf("the members are %+v (%v)", all, err)
+		}
 		n1.RefusesOrder(api.Order{Verb: api.VerbRecover, To: "n2"}, "not seen since")
 		plan := recoverable(n1)
 		if w.Master() != "" || !plan.MayReturn || !slices.Equal(plan.Lost, []string{"n2"}) {
@@ -290,19 +293,19 @@ func TestPairNamesObstacles(t *testing.T) {
 			}
 		}
 		for _, c := range []struct {
-			why string
-			set func(on bool)
+			why, advice string
+			set         func(on bool)
 		}{
-			{"does not answer n1", w.SetRouterOff},
-			{"does not hear the ARP requests", w.DropHostsARP},
-			{"n2 has no tiebreaker", setTiebreaker("")},
-			{"but 10.0.0.7 on n2", setTiebreaker("10.0.0.7")},
-			{"one of the two hosts", setTiebreaker(n1.IP)},
+			{"does not answer n1", "switch that device on", w.SetRouterOff},
+			{"does not hear the ARP requests", "one switch", w.DropHostsARP},
+			{"n2 has no tiebreaker", "write `tiebreaker: gateway`", setTiebreaker("")},
+			{"but 10.0.0.7 on n2", "correct that", setTiebreaker("10.0.0.7")},
+			{"one of the two hosts", "correct that", setTiebreaker(n1.IP)},
 		} {
 			c.set(true)
 			w.Until(time.Minute, "status says: "+c.why, func() bool {
 				p, _ := n2.ProblemWith(api.CodeNoFailoverTiebreaker)
-				return strings.Contains(p.Why, c.why)
+				return strings.Contains(p.Why, c.why) && strings.Contains(p.Do, c.advice)
 			})
 			if n1.Agent.Cluster.Pair.State().Bond != 0 {
 				t.Errorf("the master is bound although %s", c.why)
@@ -364,6 +367,12 @@ func TestPairAssumptionBreaks(t *testing.T) {
 		if p := awaitProblem(n2, api.CodeWritesLost); !strings.Contains(p.Why, "Both hosts were the master") {
 			t.Errorf("the loss is explained so: %s", p.Why)
 		}
+		w.Until(time.Minute, "the history tells of the loss", func() bool {
+			history, err := n2.Ask().History(t.Context())
+			w.Check(err)
+			takeover := history.Changes[0]
+			return !takeover.Lossless && slices.Contains(takeover.Notes, lease.TwoMastersNote("n1")) && !slices.Contains(takeover.Notes, lease.LastingNote("n2"))
+		})
 	})
 }
 

@@ -73,7 +73,12 @@ func (c Change) KeptAllWrites() bool { return slices.Contains(c.Notes, lease.Los
 
 // KeptLastingWrites reports whether the holder began with every acknowledged write, apart from Leases and Events.
 func (c Change) KeptLastingWrites() bool {
-	return c.KeptAllWrites() || slices.Contains(c.Notes, lease.LastingNote(c.Holder))
+	return c.KeptAllWrites() || (slices.Contains(c.Notes, lease.LastingNote(c.Holder)) && !c.HadTwoMasters())
+}
+
+// HadTwoMasters reports whether the previous holder has found that it acknowledged writes during this term.
+func (c Change) HadTwoMasters() bool {
+	return slices.Contains(c.Notes, lease.TwoMastersNote(c.Previous))
 }
 
 // EqualReplicasNote is the last note of a term whose master was stopped for a poweroff. It names the standbys whose

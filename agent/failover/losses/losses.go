@@ -18,6 +18,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
+	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/readiness"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/replica/lost"
@@ -44,10 +45,11 @@ func (e entry) isOpen() bool { return e.Objects > 0 && !e.Acknowledged }
 
 // Ledger keeps the losses of this host.
 type Ledger struct {
-	cluster   *cluster.Directory
-	readiness *readiness.Checker
-	kept      host.KeptDatabases // nil = this host has none
-	path      string
+	cluster    *cluster.Directory
+	mastership *mastership.Supervisor
+	readiness  *readiness.Checker
+	kept       host.KeptDatabases // nil = this host has none
+	path       string
 
 	ungatedTerm func() uint64 // a term in which this host may have acknowledged writes that no standby had; 0 = none
 
@@ -57,8 +59,8 @@ type Ledger struct {
 }
 
 // New makes a Ledger. h is nil on a host that is no candidate.
-func New(c *cluster.Directory, h *host.Host, r *readiness.Checker) *Ledger {
-	l := &Ledger{cluster: c, readiness: r, path: filepath.Join(c.Config.DataDir, "losses.json")}
+func New(c *cluster.Directory, h *host.Host, m *mastership.Supervisor, r *readiness.Checker) *Ledger {
+	l := &Ledger{cluster: c, mastership: m, readiness: r, path: filepath.Join(c.Config.DataDir, "losses.json")}
 	l.ungatedTerm = func() uint64 { return 0 }
 	if h != nil && h.UngatedTerm != nil {
 		l.ungatedTerm = h.UngatedTerm
@@ -153,7 +155,18 @@ func (l *Ledger) scan(ctx context.Context, history readiness.History) error {
 			errs = append(errs, l.recordDatabase(ctx, found, database))
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, l.correctHistory(ctx))...)
+}
+
+// correctHistory adds to the history the losses that only this host knows of.
+func (l *Ledger) correctHistory(ctx context.Context) (err error) {
+	for _, change := range l.cluster.Quorum.State().History {
+		hasLost := func(e entry) bool { return e.Term == change.Term && e.TwoMasters && e.Objects > 0 }
+		if change.Previous == l.cluster.Config.Node && !change.HadTwoMasters() && slices.ContainsFunc(*l.entries.Load(), hasLost) {
+			err = errors.Join(err, l.mastership.NoteTwoMasters(ctx, change.Term))
+		}
+	}
+	return err
 }
 
 // recordDatabase adds an entry for an old database with writes that the master lacks, if a client may miss them. For a
@@ -231,7 +244,7 @@ func (l *Ledger) Problems() (problems []api.Problem) {
 		}
 		why := fmt.Sprintf("the master of term %d served without them, and clients may have been told that they succeeded", e.Term)
 		if e.TwoMasters {
-			why += ". Both hosts were the master, which the history does not know: they reached the tiebreaker, and did not hear each other. " +
+			why += ". Both hosts were the master: they reached the tiebreaker, and did not hear each other. " +
 				"Does the switch or the access point isolate them?"
 		}
 		problems = append(problems, api.Problem{

@@ -44,9 +44,15 @@ func (s *Supervisor) addHistoryNote(ctx context.Context, term uint64, text strin
 	}
 }
 
-// handleHistoryNote commits a note to the history, on the arbiter. Only the holder of the term may send one.
+// NoteTwoMasters records in the history that this host went on as the master when a term had begun.
+func (s *Supervisor) NoteTwoMasters(ctx context.Context, term uint64) error {
+	return s.addHistoryNote(ctx, term, lease.TwoMastersNote(s.cluster.Config.Node))
+}
+
+// handleHistoryNote commits a note to the history, on the arbiter. Only the holder of the term may send one, except that
+// a host may tell of itself that it was a second master.
 func (s *Supervisor) handleHistoryNote(ctx context.Context, from string, in noteRequest) (cluster.Empty, error) {
-	if state := s.cluster.Quorum.State(); state.Holder != from || state.Term != in.Term {
+	if state := s.cluster.Quorum.State(); (state.Holder != from || state.Term != in.Term) && in.Text != lease.TwoMastersNote(from) {
 		return cluster.Empty{}, fmt.Errorf("%s does not hold term %d", from, in.Term)
 	}
 	return cluster.Empty{}, s.cluster.Quorum.Apply(ctx, quorum.Note(in.Term, in.Text))

@@ -51,7 +51,7 @@ func (b *Bonder) setRecord(standby string) {
 		if err == nil {
 			b.recorded = standby
 		} else {
-			b.refusal = "the master cannot write to its disk: " + err.Error()
+			b.refusal = refusal{Why: "the master cannot write to its disk: " + err.Error()}
 		}
 	})
 }
@@ -170,7 +170,7 @@ func (b *Bonder) callStandby(ctx context.Context, standby string) {
 		b.master.Answered(b.cluster.Clock(), sentAt, reply.PairAnswer)
 		b.partner = reply.From
 		b.wantsTrial = reply.WantsTrial
-		b.refusal = sanitize.Line(reply.Why, 300)
+		b.refusal = refusal{sanitize.Line(reply.Why, 300), reply.Obstacle}
 	})
 }
 

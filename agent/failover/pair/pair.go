@@ -7,8 +7,8 @@
 package pair
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"sync"
@@ -41,10 +41,20 @@ type call struct {
 
 type answer struct {
 	lease.PairAnswer
+	refusal
 	From       vip.Station `json:"from"`
-	Why        string      `json:"why,omitempty"` // it is not willing; "" = that passes in a moment
 	WantsTrial bool        `json:"wants_trial,omitempty"`
 	Superseded bool        `json:"superseded,omitempty"` // the caller has lost its vote
+}
+
+// refusal tells why a host is not willing to have a bond. An empty one passes in a moment.
+type refusal struct {
+	Why      string           `json:"why,omitempty"`
+	Obstacle api.PairObstacle `json:"obstacle,omitempty"`
+}
+
+func refuse(obstacle api.PairObstacle, format string, args ...any) *refusal {
+	return &refusal{fmt.Sprintf(format, args...), obstacle}
 }
 
 // Bonder keeps this host's side of a bond.
@@ -62,9 +72,9 @@ type Bonder struct {
 	// The rest is used only in [cluster.Pair.Update].
 	master   *lease.PairMaster
 	standby  *lease.PairStandby
-	recorded string // the standby that the file of P2 names; "" = there is none
-	accepted string // the partner as the arbiter knows it
-	refusal  string // why the standby has last declined
+	recorded string  // the standby that the file of P2 names; "" = there is none
+	accepted string  // the partner as the arbiter knows it
+	refusal  refusal // the standby's last
 
 	takingOver        bool
 	wentAlone         bool // by P3, and the ledger does not know it yet
@@ -233,23 +243,20 @@ func (b *Bonder) tryTiebreaker(now lease.Time, answered, forced bool, mark vip.M
 	b.ask(mark)
 }
 
-// errTrying means that the tiebreaker has not been tried for long enough.
-var errTrying = errors.New("")
-
 // checkTiebreaker returns nil if this host can use the tiebreaker. The caller holds the lock.
-func (b *Bonder) checkTiebreaker() error {
+func (b *Bonder) checkTiebreaker() *refusal {
 	node := b.cluster.Config.Node
 	switch {
 	case b.cluster.Live.Load().Tiebreaker == "":
-		return fmt.Errorf("%s has no tiebreaker in its configuration", node)
+		return refuse(api.PairNoTiebreaker, "%s has no tiebreaker in its configuration", node)
 	case b.lineErr != nil:
-		return fmt.Errorf("%s cannot ask the tiebreaker: %w", node, b.lineErr)
+		return refuse(api.PairCannotAsk, "%s cannot ask the tiebreaker: %v", node, b.lineErr)
 	case b.tiebreaker.IsValid() && (b.tiebreaker == b.own.Addr || b.tiebreaker == b.partner.Addr || b.tiebreaker == b.cluster.VIP()):
-		return fmt.Errorf("the tiebreaker %v is one of the two hosts", b.tiebreaker)
+		return refuse("", "the tiebreaker %v is one of the two hosts", b.tiebreaker)
 	case b.reach.hasFailed():
-		return fmt.Errorf("the tiebreaker %v does not answer %s", b.tiebreaker, node)
+		return refuse(api.PairTiebreakerSilent, "the tiebreaker %v does not answer %s", b.tiebreaker, node)
 	case !b.reach.works:
-		return errTrying
+		return &refusal{}
 	}
 	return nil
 }
@@ -290,11 +297,11 @@ func (b *Bonder) Describe() (p *api.Pair) {
 		}
 		if s.Bond != 0 {
 			p.Partner = s.Partner.Node
-		} else if err := b.checkTiebreaker(); err != nil {
-			p.Why = err.Error()
-		} else {
-			p.Why = b.refusal
+			return
 		}
+		refused := cmp.Or(b.checkTiebreaker(), &b.refusal)
+		p.Why = refused.Why
+		p.Obstacle = refused.Obstacle
 	})
 	return p
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
@@ -31,11 +32,11 @@ func (b *Bonder) handleCall(_ context.Context, from string, in call) (out answer
 		heard := b.drain()
 		b.tryTiebreaker(now, heard.Tiebreaker, false, vip.Unmarked)
 		out.WantsTrial = b.hearing.note(now, b.timings, heard.Trial)
-		obstacle := b.checkBond(from, in)
-		if obstacle != nil {
-			out.Why = obstacle.Error()
+		refused := b.checkBond(from, in)
+		if refused != nil {
+			out.refusal = *refused
 		}
-		out.PairAnswer = b.standby.Called(now, in.PairCall, obstacle == nil)
+		out.PairAnswer = b.standby.Called(now, in.PairCall, refused == nil)
 		out.From = b.own
 		if out.Bond != 0 {
 			s.Partner = lease.Confirmer{Node: from}
@@ -45,26 +46,26 @@ func (b *Bonder) handleCall(_ context.Context, from string, in call) (out answer
 }
 
 // checkBond returns nil if this standby may have a bond with the caller. The caller holds the lock.
-func (b *Bonder) checkBond(master string, in call) error {
+func (b *Bonder) checkBond(master string, in call) *refusal {
 	node := b.cluster.Config.Node
-	if err := b.checkTiebreaker(); err != nil {
-		return err
+	if refused := b.checkTiebreaker(); refused != nil {
+		return refused
 	}
 	state := b.cluster.Quorum.State()
 	lacksEntries := b.standby.Bond() == 0 && b.cluster.Quorum.Stored().Index < in.Index
 	switch {
 	case in.TTL != b.timings.TTL:
-		return fmt.Errorf("%s and %s differ in lease_ttl", master, node)
+		return refuse("", "%s and %s differ in lease_ttl", master, node)
 	case !b.cluster.Config.Voter:
-		return fmt.Errorf("the configuration of %s does not let it vote", node)
+		return refuse("", "the configuration of %s does not let it vote", node)
 	case in.Tiebreaker.IsValid() && in.Tiebreaker != b.tiebreaker:
-		return fmt.Errorf("the tiebreaker is %v on %s, but %v on %s", in.Tiebreaker, master, b.tiebreaker, node)
+		return refuse("", "the tiebreaker is %v on %s, but %v on %s", in.Tiebreaker, master, b.tiebreaker, node)
 	case b.hearing.hasFailed():
-		return fmt.Errorf("%s does not hear the ARP requests of %s, as with port isolation or a Wi-Fi repeater", node, master)
+		return refuse(api.PairIsolated, "%s does not hear the ARP requests of %s, as with port isolation or a Wi-Fi repeater", node, master)
 	case !b.hearing.works, b.leaving, lacksEntries, state.Holder != master, state.Term != in.Term, !b.couldTakeOver():
-		return errTrying
+		return &refusal{}
 	case b.standby.Bond() == 0 && !peer.HasAuthority(b.cluster.Config.Peer.PKIDir):
-		return fmt.Errorf("%s does not have the CA's key", node)
+		return refuse("", "%s does not have the CA's key", node)
 	}
 	return nil
 }

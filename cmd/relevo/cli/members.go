@@ -96,7 +96,9 @@ func memberRow(p *Printer, member api.Member) []Span {
 	if member.Role == api.RoleMaster {
 		role.Colour = Bold
 	}
-	if member.Copy != "" && member.Copy != api.CopyFresh {
+	if member.Waits {
+		role = Span{Yellow, "master, waits"}
+	} else if member.Copy != "" && member.Copy != api.CopyFresh {
 		role.Text += ", " + string(member.Copy)
 		role.Colour = Yellow
 	}
