@@ -5,7 +5,6 @@ package e2e
 import (
 	"fmt"
 	"os/exec"
-	"runtime"
 	"strconv"
 	"strings"
 	"time"
@@ -54,52 +53,6 @@ func (b *bench) cutPower(l *losses, i int) {
 	ok(t, m.Boot(stepContext(t)))
 	c.waitReady(2*time.Minute, next, s.Term+1)
 	c.acknowledge(t)
-}
-
-// lag has what standbys report of themselves under writes.
-type lag struct {
-	writes     float64 // a second
-	secs, rows sample
-}
-
-func (b *bench) lagUnder(ws writers) (l lag) {
-	t, c := b.t, b.cluster()
-	begin := time.Now()
-	for end := begin.Add(20 * time.Second); time.Now().Before(end); {
-		s, err := c.nodes[3].status(stepContext(t))
-		if err != nil {
-			continue
-		}
-		for _, st := range s.Standbys {
-			if st.LagSeconds != nil && st.LagRevisions != nil {
-				l.secs = append(l.secs, *st.LagSeconds)
-				l.rows = append(l.rows, float64(*st.LagRevisions))
-			}
-		}
-	}
-	ws.end()
-	l.writes = float64(ws.count()) / time.Since(begin).Seconds()
-	return l
-}
-
-func (l *lag) row(what string) string {
-	return fmt.Sprintf("| %s | %.0f | %.3f | %.3f | %.3f | %.0f / %.0f / %.0f |", what, l.writes,
-		l.secs.at(0.5), l.secs.at(0.95), l.secs.at(1), l.rows.at(0.5), l.rows.at(0.95), l.rows.at(1))
-}
-
-func (b *bench) replication(p func(string, ...any)) {
-	c := b.cluster()
-	k := c.startKineWritersEvery(c.nodes[3], "paced", 2*kinePace)
-	paced := b.lagUnder(k.writers)
-	var ws writers
-	for i := range 8 {
-		ws = append(ws, c.startWriter(c.nodes[3], fmt.Sprintf("lag%d", i)))
-	}
-	busy := b.lagUnder(ws)
-	p("Lag of both standbys as reported by `relevo status`, over 20 s, everything on %d cores; aim: under 0.25 s at 200 writes/s.\n", runtime.NumCPU())
-	p("| load | writes/s | lag, median, s | 95th percentile | most | in revisions |\n|---|---|---|---|---|---|")
-	p("%s", paced.row("eight clients of kine, paced"))
-	p("%s", busy.row("eight clients of the API server, as fast as it goes"))
 }
 
 func (b *bench) replicationCost(p func(string, ...any)) {

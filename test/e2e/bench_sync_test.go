@@ -14,15 +14,11 @@ import (
 	"relevo.dev/relevo/test/hosts"
 )
 
-const (
-	syncTurns  = 9 // with and without, in turns
-	syncWrites = 100
-	syncCuts   = 5
-)
+const syncCuts = 5
 
-// synchronous measures what a synchronous copy costs, and when watches follow a new master.
+// synchronous measures when watches follow a new master.
 func (b *bench) synchronous(p func(string, ...any)) {
-	var costs, watches []string
+	var watches []string
 	for _, etcd := range []bool{false, true} {
 		name := map[bool]string{false: "kine", true: "etcd"}[etcd]
 		b.t.Run(name, func(t *testing.T) {
@@ -30,58 +26,15 @@ func (b *bench) synchronous(p func(string, ...any)) {
 			c.setUp(options{small: true, etcd: etcd, extra: "max_failovers: 100\n"}, debFile(t, version))
 			client := &node{c.lab.Host("n4")}
 			watches = append(watches, fmt.Sprintf("| %s | %s |", name, c.watchesAfterCuts(client)))
-			for _, clients := range []int{1, 8} {
-				costs = append(costs, fmt.Sprintf("| %s | %d | %s |", name, clients, c.costOfConfirming(client, c.nodes[1-syncCuts%2], clients)))
-			}
 		})
 	}
 	if b.t.Failed() {
 		b.t.FailNow()
 	}
-	p("A master, one standby and a voter. Clients on a fourth host create %d ConfigMaps each, as fast as they can. `synchronous` is switched on and off %d times on the standby, by a", syncWrites, syncTurns)
-	p("reload; the ratio is that of neighbouring runs, as median (least to most). The standby shares the cores. Aims: 1.1 with kine, 1.3 with etcd.\n")
-	p("| datastore | clients | ms a write: off, on | ratio |\n|---|---|---|---|")
-	for _, row := range costs {
-		p("%s", row)
-	}
-	p("\nWith etcd, most of the added time is the linearizable read of the revision that held packets wait for, about 0.85 reads a write with 8 clients; the standby's confirmation adds a fifth of that.")
-	p("\n| datastore | first write | `/readyz` | informer on a node has the write | in a pod |\n|---|---|---|---|---|")
+	p("| datastore | first write | `/readyz` | informer on a node has the write | in a pod |\n|---|---|---|---|---|")
 	for _, row := range watches {
 		p("%s", row)
 	}
-}
-
-// TestK3sGateCost logs what a synchronous copy costs the k3s of RELEVO_K3S, whose inner port is gated, too.
-func TestK3sGateCost(t *testing.T) {
-	c := newCluster(t, options{k3s: k3sVersion})
-	c.nodes[2].setSynchronous(t, false)
-	for _, clients := range []int{1, 8} {
-		t.Logf("| k3s | %d | %s |", clients, c.costOfConfirming(c.nodes[3], c.nodes[1], clients))
-	}
-}
-
-// costOfConfirming returns the cells with the time of a write and its ratio.
-func (c *cluster) costOfConfirming(from, standby *node, clients int) string {
-	t := c.t
-	var off, on, ratio sample
-	for turn := range syncTurns {
-		for confirmers, times := range []*sample{&off, &on} {
-			standby.setSynchronous(t, confirmers == 1)
-			c.waitProtected(confirmers)
-			var ws writers
-			for i := range clients {
-				ws = append(ws, c.startWriterWith(fmt.Sprintf("cost%d-%d-%d-%d", clients, turn, confirmers, i), 0, c.configMapCreator(hosts.VIP, from)))
-			}
-			ws[0].waitFor(t, 10, time.Minute)
-			was, begin := ws.count(), time.Now()
-			ws[0].waitFor(t, syncWrites, time.Minute)
-			*times = append(*times, ms(time.Since(begin))*float64(clients)/float64(ws.count()-was))
-			ws.end()
-			c.waitProtected(confirmers)
-		}
-		ratio = append(ratio, on[turn]/off[turn])
-	}
-	return fmt.Sprintf("%.2f, %.2f | **%.2f** (%.2f to %.2f)", off.at(0.5), on.at(0.5), ratio.at(0.5), ratio.at(0), ratio.at(1))
 }
 
 // watchesAfterCuts returns the cells with the seconds until the first write, until the API is ready, and until each

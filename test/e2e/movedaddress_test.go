@@ -21,6 +21,7 @@ import (
 // announcements do not help: a router that ignores them, and a program on the next holder that sends UDP from one port.
 // The master that dies is behind an access point with proxy ARP.
 func TestMovedAddress(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, options{small: true, ttl: 15 * time.Second})
 	n1, n2 := c.nodes[0], c.nodes[1]
 	serveEcho(t, n1, n2)

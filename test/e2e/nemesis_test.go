@@ -21,6 +21,7 @@ import (
 // repeats the faults of a run, and FAULT= limits it to rounds with a text in their name. It runs beside no other test,
 // since the agents of all labs see the machine's count of OOM kills.
 func TestNemesis(t *testing.T) {
+	t.Parallel()
 	kinds := chosenKinds()
 	seed, n := faultSeed(), randomRounds(3, 12)
 	reportNemesis(t, "%d rounds, SEED=%d", n, seed)

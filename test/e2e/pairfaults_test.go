@@ -60,6 +60,7 @@ func TestPairFaults(t *testing.T) {
 // TestShrinkFaults plays such rounds on three hosts: while the voter has been away for long, after its return, and the same
 // with the standby.
 func TestShrinkFaults(t *testing.T) {
+	t.Parallel()
 	o := onPowerStrip
 	o.extra += withTiebreaker
 	for _, role := range []string{onVoter, onStandby} {

@@ -79,15 +79,11 @@ const (
 )
 
 func (c *cluster) startKineWriters(from *node, prefix string) *kineWriters {
-	return c.startKineWritersEvery(from, prefix, kinePace)
-}
-
-func (c *cluster) startKineWritersEvery(from *node, prefix string, pace time.Duration) *kineWriters {
 	k := &kineWriters{client: kinetest.NewClient(fmt.Sprintf("%s:%d", hosts.VIP, hosts.KinePort), from.DialContext), prefix: customPrefix + prefix + "/"}
 	c.t.Cleanup(k.client.Close)
 	value := strings.Repeat("x", 1024)
 	for i := range kineClients {
-		k.writers = append(k.writers, c.startWriterWith(fmt.Sprintf("%s-k%d", prefix, i), pace, func(ctx context.Context, name string) (uint64, error) {
+		k.writers = append(k.writers, c.startWriterWith(fmt.Sprintf("%s-k%d", prefix, i), kinePace, func(ctx context.Context, name string) (uint64, error) {
 			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 			defer cancel()
 			rev, err := k.client.Put(ctx, k.prefix+name, value, 0)

@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/maphash"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -95,43 +92,4 @@ func (h *Host) eachFile(dir string, use func(*os.File) error) error {
 // DropCache takes the content of the files below a directory out of the page cache. Unwritten pages stay.
 func (h *Host) DropCache(dir string) error {
 	return h.eachFile(dir, func(f *os.File) error { return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) })
-}
-
-const blockSize = 4096
-
-// Blocks has a hash of each 4 kB of some files. They go by their inodes, so renaming one changes nothing.
-type Blocks map[uint64][]uint64
-
-var blockSeed = maphash.MakeSeed()
-
-// Blocks reads the files below a directory.
-func (h *Host) Blocks(dir string) (Blocks, error) {
-	all, buffer := Blocks{}, make([]byte, 256*blockSize)
-	return all, h.eachFile(dir, func(f *os.File) error {
-		info, err := f.Stat()
-		for err == nil {
-			inode := info.Sys().(*syscall.Stat_t).Ino
-			var n int
-			n, err = f.Read(buffer)
-			for block := range slices.Chunk(buffer[:n], blockSize) {
-				all[inode] = append(all[inode], maphash.Bytes(blockSeed, block))
-			}
-		}
-		if err == io.EOF {
-			return nil
-		}
-		return err
-	})
-}
-
-// ChangedSince returns the bytes of the blocks that are new or differ.
-func (b Blocks) ChangedSince(before Blocks) (bytes int) {
-	for inode, hashes := range b {
-		for i, hash := range hashes {
-			if old := before[inode]; i >= len(old) || old[i] != hash {
-				bytes += blockSize
-			}
-		}
-	}
-	return bytes
 }

@@ -63,14 +63,6 @@ func TestBenchCopyDatabase(t *testing.T) {
 	}
 }
 
-func TestBenchCopyManyFiles(t *testing.T) {
-	p, written := newMeteredPair(t)
-	p.sh(p.on, "cd data; for i in $(seq 500); do mkdir $i; seq 1000 | split -l 1 -a 3 - $i/; done")
-	p.measureCopy("the first copy of 500,000 files", written)
-	p.sh(p.on, "cd data; for i in $(seq 100); do echo changed >$i/aaa; done")
-	p.measureCopy("100 of them changed", written)
-}
-
 // TestBenchCopyEveryMinute measures what three hours of copies write to the card of a host that stands by.
 func TestBenchCopyEveryMinute(t *testing.T) {
 	for _, pages := range []int{1, 200} {
