@@ -5,9 +5,7 @@ import (
 	"time"
 
 	"relevo.dev/relevo/agent/cluster/gossip"
-	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/util/tightheap"
 )
 
 // startLimit ends systemd's wait for an agent that finds no other member. `systemctl restart` would hang until one
@@ -20,8 +18,6 @@ func (m *Manager) watchMembers(ctx context.Context) error {
 	t := time.NewTicker(2 * time.Second)
 	defer t.Stop()
 	var ready, started bool
-	var heap tightheap.Demand
-	defer heap.Set(false)
 	for {
 		select {
 		case <-ctx.Done():
@@ -36,8 +32,6 @@ func (m *Manager) watchMembers(ctx context.Context) error {
 		}
 		m.cluster.RefreshMemberAddrs()
 		members := m.cluster.Pool.Members()
-		// A large cluster makes a voter's heap large. Other members would gain too little for the processor time.
-		heap.Set(len(members) > peer.SmallCluster && m.cluster.IsVoter(m.cluster.Config.Node))
 		m.events.MembersChanged(members)
 		for _, changed := range m.cluster.StatusTimes.Update(members) {
 			m.timeline.Note("gossip: %s is %s", changed.Node, changed.Status)

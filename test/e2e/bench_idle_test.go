@@ -68,7 +68,7 @@ func (b *bench) idle(p func(string, ...any)) {
 	row := func(name, aim string, u usage) {
 		p("| %s | %.1f | %.2f | %.1f | %s | %.0f | %.0f |", name, u.own, u.cpu/minutes, u.cpu/serf.cpu, aim, u.switches/minutes/60, u.written/minutes)
 	}
-	for i, role := range []struct{ name, aim string }{{"master", "4"}, {"standby", "2.5"}, {"arbiter", "2.5"}} {
+	for i, role := range []struct{ name, aim string }{{"master", "2.5"}, {"standby", "1.5"}, {"arbiter", "1.5"}} {
 		key := c.nodes[i].Name + "relevo"
 		row(role.name, role.aim, after[key].since(before[key]))
 	}

@@ -20,8 +20,8 @@ import (
 	"relevo.dev/relevo/agent/util/hangup"
 )
 
-// SmallCluster is the number of members up to which the connections between them take little memory.
-const SmallCluster = 16
+// smallCluster is the number of members up to which the connections between them take little memory.
+const smallCluster = 16
 
 const (
 	dialTimeout  = 5 * time.Second
@@ -208,7 +208,7 @@ func (p *Port) transport(node string) (*http.Transport, error) {
 // request. After a boot every member has called every other, and in a large cluster those connections take megabytes
 // and most of the traffic, for keepalive.
 func (p *Port) idleTimeout() time.Duration {
-	if r := p.cfg.Identity.rules.Load(); r != nil && len(r.Keys) > SmallCluster {
+	if r := p.cfg.Identity.rules.Load(); r != nil && len(r.Keys) > smallCluster {
 		return 75 * time.Second // outlasts a poll that comes once a minute
 	}
 	return 4 * time.Minute

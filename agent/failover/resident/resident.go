@@ -4,6 +4,8 @@ package resident
 
 import (
 	"context"
+	"os"
+	"runtime/debug"
 	"sync/atomic"
 	"time"
 
@@ -39,10 +41,26 @@ type Locker interface {
 // kernel is the Locker that really locks this process's memory.
 type kernel struct{}
 
+// The settings of GOGC. Garbage that is locked cannot be paged out, so it is collected sooner. That saves 2 to 3 MB, for
+// about a twentieth more processor time.
+const (
+	usualGCPercent  = 100
+	lockedGCPercent = 33
+)
+
+// setGCPercent has no effect if the owner has set GOGC.
+func setGCPercent(percent int) {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(percent)
+	}
+}
+
 func (kernel) Lock(level Level) error {
 	if level == Unlocked {
+		setGCPercent(usualGCPercent)
 		return memlock.Release()
 	}
+	setGCPercent(lockedGCPercent)
 	if err := memlock.Touched(); err != nil || level == Touched {
 		return err
 	}

@@ -14,7 +14,6 @@ import (
 	"relevo.dev/relevo/agent/failover/pods"
 	"relevo.dev/relevo/agent/kube"
 	"relevo.dev/relevo/agent/lease"
-	"relevo.dev/relevo/agent/util/tightheap"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -171,9 +170,6 @@ func (c *Controller) startWorkers() error {
 	return err
 }
 
-// manyRecords make the master's heap large.
-const manyRecords = 32
-
 // watchHosts starts the workers, and then polls the hosts and pods for them until the controller stops. It wakes the
 // workers when a host comes or goes. While there are no records it does not poll.
 func (c *Controller) watchHosts() {
@@ -187,11 +183,8 @@ func (c *Controller) watchHosts() {
 	var podsCheckedAt, homesCheckedAt time.Time
 	var paused bool
 	lostSince := map[string]time.Time{}
-	var heap tightheap.Demand
-	defer heap.Set(false)
 	for {
 		records := c.knownRecords()
-		heap.Set(len(records) >= manyRecords)
 		var tick <-chan time.Time // never fires while nil
 		if len(records) > 0 {
 			c.updateOffNodes(records, lostSince)
