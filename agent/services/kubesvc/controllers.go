@@ -61,10 +61,22 @@ func (d door) reported(r *Route) []netip.Addr {
 func (t *translation) locateDoor(r *Route, w wishes, d door) entrance {
 	at := t.atController(r, d)
 	inDNS := slices.ContainsFunc(r.Pages, func(p Page) bool { return p.Host != "" && !inLocal(p.Host) })
-	if targets := t.order(t.onLAN(w.targets)); len(targets) > 0 && (!inDNS || !at.found) {
-		return entrance{location: location{addrs: targets, port: d.outerPort()}, found: true, tls: d.TLS}
+	targets := t.order(t.onLAN(w.targets))
+	if len(targets) == 0 || at.found && inDNS || !at.found && t.isDeclinedAt(targets[0], r, d) {
+		return at
 	}
-	return at
+	return entrance{location: location{addrs: targets, port: d.outerPort()}, found: true, tls: d.TLS}
+}
+
+// isDeclinedAt reports whether an address leads to a known Traefik, for a route that none serves.
+func (t *translation) isDeclinedAt(addr netip.Addr, r *Route, d door) bool {
+	return slices.ContainsFunc(t.services, func(sv Service) bool {
+		if !t.declines(&sv, r) {
+			return false
+		}
+		at := t.atService(&sv, sv.portNumbered(d.outerPort()), d.TLS)
+		return at.found && at.port == d.outerPort() && slices.Contains(at.addrs, addr)
+	})
 }
 
 func (t *translation) atController(r *Route, d door) entrance {
@@ -220,12 +232,12 @@ func (t *translation) namedServices(r *Route, d door) (named []*Service, why str
 	if i := slices.IndexFunc(named, func(sv *Service) bool { return !samePods(sv, named[0]) }); i >= 0 {
 		return nil, "either of the Services " + named[0].key() + " and " + named[i].key() + " may serve it: " + targetAdvice
 	}
-	return named, whyUnserved(r, d)
+	return named, t.whyUnserved(r, d)
 }
 
 const targetAdvice = "give its address in the annotation " + externalNew + "target"
 
-func whyUnserved(r *Route, d door) string {
+func (t *translation) whyUnserved(r *Route, d door) string {
 	what := "a route without a class"
 	switch {
 	case d.gateway != nil:
@@ -236,7 +248,16 @@ func whyUnserved(r *Route, d door) string {
 	if r.Router.Group == formerTraefikGroup {
 		what += " in traefik.containo.us, which ended with Traefik 2"
 	}
-	return "no controller was found for " + what + ": check its class, namespace and labels, or " + targetAdvice
+	isRead := slices.ContainsFunc(t.traefiks, func(x Traefik) bool { _, reads := x.Providers[providerOf(r)]; return reads })
+	advice := "check its class, namespace and labels, or " + targetAdvice
+	switch {
+	case len(t.traefiks) == 0:
+	case !isRead:
+		advice = "start Traefik with --providers." + providerOf(r) + "; for another controller, " + targetAdvice
+	case r.Router.ByClassObject && !slices.Contains(t.classes, r.Class):
+		advice = "Traefik has no such IngressClass, see `kubectl get ingressclass`; for another controller, " + targetAdvice
+	}
+	return "no controller was found for " + what + ": " + advice
 }
 
 // portFor returns the index of the port of a controller's Service that serves a door, or -1.

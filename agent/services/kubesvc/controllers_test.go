@@ -141,20 +141,22 @@ func TestAddressOnTheLAN(t *testing.T) {
 	nginx := balancer("ingress-nginx-controller", "192.168.1.11")
 	nginx.Ports = []ServicePort{{Name: "http", Protocol: "TCP", Port: 8080}}
 	checkRoutes(t, map[string]routeCase{
-		"a public target":          {merged(k3s, ingressOf(t, target("203.0.113.7"), both, atTheMaster)), "http .100:80", ""},
-		"a public one for .local":  {merged(k3s, ingressOf(t, target("203.0.113.7"), wikiHost, atTheMaster)), "http .100:80", ""},
-		"a private one for DNS":    {merged(k3s, ingressOf(t, target("10.8.0.1"), both, atTheMaster)), "http .100:80", ""},
-		"nothing but a target":     {merged(ingressOf(t, target("192.168.1.7"), both, "")), "http .7:80", ""},
-		"a public status":          {merged(ingressOf(t, "", both, reports("203.0.113.7"))), "", "not on the LAN"},
-		"a public load balancer":   {merged(installed(t, "traefik", "3", "203.0.113.7"), ingressOf(t, "", both, reports("203.0.113.7"))), "http .100:30080", ""},
-		"a cluster IP":             {merged(inside, ingressOf(t, "", both, reports("10.43.0.9"))), "", "only pods reach"},
-		"nginx beside k3s's own":   {merged(k3s, nginx, ingressOf(t, "", wikiHost+`, "ingressClassName": "nginx"`, atTheMaster)), "http .100:8080", ""},
-		"a host that is not there": {merged(k3s, ingressOf(t, `"relevo.dev/host": "wiki"`, `"rules": [{"host": "wiki.example.org"}]`, "")), "", "no rule serves"},
-		"a rule for all hosts":     {merged(k3s, ingressOf(t, `"relevo.dev/host": "wiki"`, `"rules": [{}]`, "")), "http .100:80", ""},
-		"a default backend":        {merged(k3s, ingressOf(t, `"relevo.dev/host": "wiki"`, `"defaultBackend": {}`, "")), "http .100:80", ""},
-		"a rule for a path":        {merged(k3s, ingressRouteOf(t, `"relevo.dev/host": "wiki"`, "PathPrefix(`/`)", "")), "http .100:80", ""},
-		"an expression for it":     {merged(k3s, ingressRouteOf(t, `"relevo.dev/host": "wiki"`, "HostRegexp(`^wiki\\..+`)", "")), "http .100:80", ""},
-		"an expression for others": {merged(k3s, ingressRouteOf(t, `"relevo.dev/host": "wiki"`, "HostRegexp(`^shop\\..+`)", "")), "", "no rule serves"},
+		"a public target":                {merged(k3s, ingressOf(t, target("203.0.113.7"), both, atTheMaster)), "http .100:80", ""},
+		"a public one for .local":        {merged(k3s, ingressOf(t, target("203.0.113.7"), wikiHost, atTheMaster)), "http .100:80", ""},
+		"a private one for DNS":          {merged(k3s, ingressOf(t, target("10.8.0.1"), both, atTheMaster)), "http .100:80", ""},
+		"one at a Traefik that declines": {merged(k3s, ingressOf(t, target("192.168.1.100"), wikiHost+`, "ingressClassName": "trafik"`, "")), "", "no such IngressClass"},
+		"one beside that Traefik":        {merged(k3s, ingressOf(t, target("192.168.1.7"), wikiHost+`, "ingressClassName": "other"`, "")), "http .7:80", ""},
+		"nothing but a target":           {merged(ingressOf(t, target("192.168.1.7"), both, "")), "http .7:80", ""},
+		"a public status":                {merged(ingressOf(t, "", both, reports("203.0.113.7"))), "", "not on the LAN"},
+		"a public load balancer":         {merged(installed(t, "traefik", "3", "203.0.113.7"), ingressOf(t, "", both, reports("203.0.113.7"))), "http .100:30080", ""},
+		"a cluster IP":                   {merged(inside, ingressOf(t, "", both, reports("10.43.0.9"))), "", "only pods reach"},
+		"nginx beside k3s's own":         {merged(k3s, nginx, ingressOf(t, "", wikiHost+`, "ingressClassName": "nginx"`, atTheMaster)), "http .100:8080", ""},
+		"a host that is not there":       {merged(k3s, ingressOf(t, `"relevo.dev/host": "wiki"`, `"rules": [{"host": "wiki.example.org"}]`, "")), "", "no rule serves"},
+		"a rule for all hosts":           {merged(k3s, ingressOf(t, `"relevo.dev/host": "wiki"`, `"rules": [{}]`, "")), "http .100:80", ""},
+		"a default backend":              {merged(k3s, ingressOf(t, `"relevo.dev/host": "wiki"`, `"defaultBackend": {}`, "")), "http .100:80", ""},
+		"a rule for a path":              {merged(k3s, ingressRouteOf(t, `"relevo.dev/host": "wiki"`, "PathPrefix(`/`)", "")), "http .100:80", ""},
+		"an expression for it":           {merged(k3s, ingressRouteOf(t, `"relevo.dev/host": "wiki"`, "HostRegexp(`^wiki\\..+`)", "")), "http .100:80", ""},
+		"an expression for others":       {merged(k3s, ingressRouteOf(t, `"relevo.dev/host": "wiki"`, "HostRegexp(`^shop\\..+`)", "")), "", "no rule serves"},
 	})
 
 	university := Place{Node: "n1", Addr: ip("198.51.100.11")}
