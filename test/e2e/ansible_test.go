@@ -190,6 +190,9 @@ func TestAnsibleAdopts(t *testing.T) {
 
 	p.step("adopt", func(t *testing.T) {
 		p.converge(t)
+		if p.play(t, 0, "", "--check") {
+			t.Error("--check announces a change")
+		}
 		p.checkStandbys(t, 2)
 		if lost := c.check(before, n3); len(lost) > 0 {
 			t.Errorf("writes from before the adoption are lost: %v", lost)
@@ -253,6 +256,7 @@ func TestAnsibleRefuses(t *testing.T) {
 		{"relevo_package_dir=", "Unable to locate package relevo"},
 		{`{"relevo_settings": {"lease_tl": "9s"}}`, "did you mean lease_ttl?"},
 		{`{"relevo_k3s_args": ["--votr", "n2"]}`, "--votr"},
+		{`{"relevo_k3s_args": ["--master=n1", "--standby", "` + n2.IP.String() + `"]}`, "names " + n2.IP.String() + ", but the hosts are called n1, n2"},
 	} {
 		p.step(mistake.vars, func(t *testing.T) {
 			p.core = hosts.NewestAnsible

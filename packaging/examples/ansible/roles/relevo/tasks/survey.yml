@@ -118,6 +118,16 @@
          | reject('eq', inventory_hostname) | list }}
   when: inventory_hostname in relevo_outsiders and relevo_twins | length > 0
 
+- name: Refuse a role for a host that the new cluster will not have
+  ansible.builtin.fail:
+    msg: "relevo_k3s_args names {{ relevo_strangers | join(', ') }}, but the hosts are called {{ relevo_names | join(', ') }}: use these names there."
+  vars:
+    relevo_names: "{{ relevo_surveyed | map('extract', hostvars) | map(attribute='relevo_needs.node') | map('string') | list }}"
+    relevo_strangers: >-
+      {{ relevo_k3s_args | join(' ') | regex_findall('--(?:master|standby|worker|voter)[= ]([^ ]+)') | join(',')
+         | lower | replace('.local', '') | split(',') | select | reject('in', relevo_names) | list }}
+  when: relevo_leads and not relevo_members and not relevo_hosts | difference(relevo_surveyed) and relevo_strangers | length > 0
+
 - name: Stop after a refusal
   ansible.builtin.import_tasks: all-well.yml
 

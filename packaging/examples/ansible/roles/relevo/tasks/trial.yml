@@ -62,7 +62,8 @@
           [ ! -f "$file" ] || [ -e "relevo.d/${file##*/}" ] || cp "$file" relevo.d
         done
         echo "{data_dir: $PWD/data, peer: {pki_dir: $PWD/pki}, gossip: {key_file: $PWD/gossip.key}}" >'relevo.d/~trial.yaml'
-        relevo init --config relevo.yaml --data-dir data --pki-dir pki --gossip-key-file gossip.key {{ relevo_init_args | map('quote') | join(' ') }}
+        relevo init --config relevo.yaml --data-dir data --pki-dir pki --gossip-key-file gossip.key {{ relevo_init_args | map('quote') | join(' ') }} \
+          >init.log 2>&1 || { cat init.log >&2; exit 1; }
 
         {% if relevo_control_plane == 'k3s' and relevo_vip and relevo_vip != 'none' %}
         # On a host without Kubernetes, init leaves the virtual IP to `relevo deploy k3s`, which needs a cluster.
@@ -74,7 +75,14 @@
         fi
         {% endif %}
         {% endif %}
+      register: relevo_tried
       changed_when: false
+      failed_when: false
+
+    - name: Report the refusal
+      ansible.builtin.fail:
+        msg: "{{ relevo_tried.stderr | default(relevo_tried.stdout, true) | default(relevo_tried.msg, true) }}"
+      when: relevo_tried.rc | default(1) != 0
 
   always:
     - name: Remove the directory of the trial
