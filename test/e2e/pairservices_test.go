@@ -22,7 +22,7 @@ func TestPairServices(t *testing.T) {
 	l.settings = fmt.Sprintf("lease_ttl: %v\nmax_failovers: 100", shortTTL)
 	l.found(t, n2)
 	n1.runsJob(t, "deploy k3s --yes --no-switchover --master n1"+atVIP, func() {})
-	n1.waitPrints(t, "relevo update status -o json", "tiebreaker: gateway")
+	n1.waitPrints(t, "relevo deploy status -o json", "tiebreaker: gateway")
 	for _, n := range l.nodes {
 		n.must(t, "echo 'tiebreaker: gateway' >>/etc/relevo/relevo.yaml; systemctl reload relevo")
 	}
