@@ -75,6 +75,8 @@ type Order struct {
 	Key []byte `json:"key,omitempty"`
 	// Server is for VerbReplace: the invitation is a server's.
 	Server bool `json:"server,omitempty"`
+	// RenamedTo is for VerbLeave: the name under which the same host has joined again.
+	RenamedTo string `json:"renamed_to,omitempty"`
 	// By names the person as the command line knows it: with sudo the agent only sees root.
 	By string `json:"by,omitempty"`
 	// Token is for VerbTokenCreate; nil = the defaults.

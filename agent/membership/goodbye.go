@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster"
 	"relevo.dev/relevo/agent/cluster/gossip"
+	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/events/audit"
 )
@@ -26,6 +27,8 @@ type (
 		Remove bool   `json:"remove,omitempty"`
 		By     string `json:"by,omitempty"`
 		Why    string `json:"why,omitempty"`
+		// RenamedTo is that of [api.Order].
+		RenamedTo string `json:"renamed_to,omitempty"`
 	}
 	// GoodbyeReply tells whether the sender was removed.
 	GoodbyeReply struct {
@@ -89,7 +92,11 @@ func (m *Manager) handleGoodbye(ctx context.Context, from string, in GoodbyeRequ
 	if !strings.HasSuffix(in.By, "@"+from) {
 		return GoodbyeReply{}, fmt.Errorf("the goodbye names %q, but it came from %s", in.By, from)
 	}
-	if err := m.expel(ctx, quorum.Expel(from, in.By, quorum.LeftReason(in.Why))); err != nil {
+	expel := quorum.Expel(from, in.By, quorum.LeftReason(in.Why))
+	if peer.ValidNode(in.RenamedTo) == nil {
+		expel.Nodes = []string{in.RenamedTo}
+	}
+	if err := m.expel(ctx, expel); err != nil {
 		return GoodbyeReply{}, err
 	}
 	m.timeline.Note("%s has left", from)
@@ -97,13 +104,13 @@ func (m *Manager) handleGoodbye(ctx context.Context, from string, in GoodbyeRequ
 }
 
 // askForRemoval has the arbiter remove this host, which leaves. It reports whether that was done.
-func (m *Manager) askForRemoval(ctx context.Context, by, why string) bool {
+func (m *Manager) askForRemoval(ctx context.Context, o api.Order) bool {
 	ctx, cancel := context.WithTimeout(ctx, removalLimit)
 	defer cancel()
 	t := time.NewTicker(removalRetry)
 	defer t.Stop()
 	for {
-		r, err := cluster.CallArbiter(ctx, m.cluster.Arbiter, PathGoodbye, GoodbyeRequest{Remove: true, By: by, Why: why}, m.handleGoodbye)
+		r, err := cluster.CallArbiter(ctx, m.cluster.Arbiter, PathGoodbye, GoodbyeRequest{Remove: true, By: o.By, Why: o.Why, RenamedTo: o.RenamedTo}, m.handleGoodbye)
 		if err == nil {
 			return r.Removed
 		}

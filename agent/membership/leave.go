@@ -96,7 +96,7 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 	}
 	if others > 0 {
 		spare := peer.HasAuthority(m.cluster.Config.Peer.PKIDir) && m.othersHaveCAKey(ctx)
-		away = &Removal{Node: m.node, Key: m.cluster.Identity.KeySum(), By: o.By, Why: quorum.LeftReason(o.Why), At: m.cluster.Now().UTC(), Unconfirmed: !heard || !m.askForRemoval(ctx, o.By, o.Why)}
+		away = &Removal{Node: m.node, Key: m.cluster.Identity.KeySum(), By: o.By, Why: quorum.LeftReason(o.Why), At: m.cluster.Now().UTC(), Unconfirmed: !heard || !m.askForRemoval(ctx, o)}
 		if spare && !away.Unconfirmed {
 			if err := peer.DropAuthority(m.cluster.Config.Peer.PKIDir); err != nil {
 				m.log.Warn("this host has left, but the CA's key could not be deleted from it", "err", err)

@@ -121,7 +121,7 @@ func (r Rename) Run(ctx context.Context, out io.Writer, at Paths, name string) e
 		_, rerr := r.Agent.order(ctx, api.Order{Verb: api.VerbTokenRevoke, To: t.ID(), Why: name + " could not join"})
 		return errors.Join(fmt.Errorf("nothing was changed on this host: %w", err), rerr)
 	}
-	if _, err := r.Agent.order(ctx, api.Order{Verb: api.VerbLeave, Why: why}); err != nil {
+	if _, err := r.Agent.order(ctx, api.Order{Verb: api.VerbLeave, Why: why, RenamedTo: name}); err != nil {
 		return fmt.Errorf("this host is still called %s, and the other members now also know the name %s: remove that with `relevo remove %[2]s`, then try again: %w", was, name, err)
 	}
 	if err := r.host.stop(ctx); err != nil {

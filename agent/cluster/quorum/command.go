@@ -42,7 +42,7 @@ const (
 	OpAdmit       Op = "admit"        // ID, Node, Key
 	OpEnrol       Op = "enrol"        // Node, Key, Rank
 	OpRank        Op = "rank"         // Nodes, Rank, By, Force
-	OpRemove      Op = "remove"       // Node, By, Why, Force
+	OpRemove      Op = "remove"       // Node, By, Why, Force; Nodes has its new name, if it is renamed
 	OpGossipKeys  Op = "gossip-keys"  // Epoch, Keys
 	OpReplace     Op = "replace"      // Node, Key, Rank, By
 	OpCA          Op = "ca"           // Epoch, CA

@@ -76,6 +76,16 @@ func (t *Trust) noteLoss(node string) {
 	}
 }
 
+// isRenamed reports whether the host that c removes stays a server, under a name for which it has created the token itself.
+func (t Trust) isRenamed(c Command) bool {
+	if len(c.Nodes) != 1 {
+		return false
+	}
+	successor, _ := t.Member(c.Nodes[0])
+	token, _ := t.Token(successor.Token)
+	return successor.Rank == RankServer && token.Node == successor.Node && slices.Contains(token.CreatedVia, c.Node)
+}
+
 func (t *Trust) expose(node string) {
 	if len(t.Exposed) < maxRemoved { // a full list says as much
 		t.Exposed = append(slices.Clip(t.Exposed), node)

@@ -54,3 +54,21 @@ func TestDemotionRevokes(t *testing.T) {
 		t.Errorf("the credentials are %+v", x.s.Access)
 	}
 }
+
+// TestRenamedServer: its disk stays in the cluster. No other departure can pass for that.
+func TestRenamedServer(t *testing.T) {
+	now := time.Date(2026, 11, 25, 12, 0, 0, 0, time.UTC)
+	for successor, exposed := range map[string]int{"kitchen": 0, "n1": 1, "nobody": 1} {
+		x := &changes{t: t, s: State{Cluster: "home"}, now: now}
+		x.do(Enrol("n1", key(1), RankServer), "")
+		x.do(Enrol("n2", key(2), RankServer), "")
+		x.do(NewToken(Token{ID: "RENAMING", Key: key(9), Until: now.Add(time.Hour), Uses: 1, Node: "kitchen", Rank: RankServer}, "ann@n2"), "")
+		x.do(Admit("RENAMING", "kitchen", key(3)), "")
+		leave := Expel("n2", "ann@n2", "")
+		leave.Nodes = []string{successor}
+		x.do(leave, "")
+		if len(x.s.Trust.Exposed) != exposed {
+			t.Errorf("renamed to %s: the former servers are %v", successor, x.s.Trust.Exposed)
+		}
+	}
+}

@@ -283,7 +283,9 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		if t.Removed, err = t.withRemoved(c, c.Why); err != nil {
 			return t, err
 		}
-		t.noteLoss(c.Node)
+		if !t.isRenamed(c) {
+			t.noteLoss(c.Node)
+		}
 		t.Members = slices.DeleteFunc(slices.Clone(t.Members), func(m Enrolled) bool { return m.Node == c.Node })
 		t.CA.Renewed = slices.DeleteFunc(slices.Clone(t.CA.Renewed), func(n string) bool { return n == c.Node })
 		t.Gossip.Known = true
