@@ -41,26 +41,17 @@ type Locker interface {
 // kernel is the Locker that really locks this process's memory.
 type kernel struct{}
 
-// The settings of GOGC. Garbage that is locked cannot be paged out, so it is collected sooner. That saves 2 to 3 MB, for
-// about a twentieth more processor time.
-const (
-	usualGCPercent  = 100
-	lockedGCPercent = 33
-)
-
-// setGCPercent has no effect if the owner has set GOGC.
-func setGCPercent(percent int) {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(percent)
-	}
-}
+// gcPercents has the GOGC of each level, unless the owner has set one. Garbage that is locked cannot be paged out, so it
+// is collected sooner. That costs processor time, of which a host that only votes has little.
+var gcPercents = [...]int{Unlocked: 100, Touched: 60, Whole: 33}
 
 func (kernel) Lock(level Level) error {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercents[level])
+	}
 	if level == Unlocked {
-		setGCPercent(usualGCPercent)
 		return memlock.Release()
 	}
-	setGCPercent(lockedGCPercent)
 	if err := memlock.Touched(); err != nil || level == Touched {
 		return err
 	}
