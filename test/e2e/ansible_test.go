@@ -193,6 +193,7 @@ func TestAnsibleAdopts(t *testing.T) {
 		if p.play(t, 0, "", "--check") {
 			t.Error("--check announces a change")
 		}
+		p.play(t, playFailed, "leave --vip out. The role passes relevo_vip as --vip", "--check", "-e", "relevo_vip="+card.IP.String())
 		p.checkStandbys(t, 2)
 		if lost := c.check(before, n3); len(lost) > 0 {
 			t.Errorf("writes from before the adoption are lost: %v", lost)

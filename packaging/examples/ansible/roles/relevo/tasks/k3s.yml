@@ -18,7 +18,15 @@
       delay: 5
       check_mode: false
       changed_when: ansible_check_mode and relevo_plan.rc == 0 and (relevo_plan.stdout | from_json).steps | length > 0
+      ignore_errors: true
       when: not (ansible_check_mode and relevo_outsiders | intersect(ansible_play_hosts))
+
+    - name: Report why the deployment is refused
+      ansible.builtin.fail:
+        msg: >-
+          {{ (relevo_plan.stdout | default('{}', true) | from_json).obstacles | default([relevo_plan.stderr]) | join('; ') }}.
+          The role passes relevo_vip as --vip, and then relevo_k3s_args, which need the names that `relevo members` shows.
+      when: relevo_plan.rc | default(0) != 0
 
     - name: Carry the plan out
       when: not ansible_check_mode and (relevo_plan.stdout | from_json).steps | default([], true) | length > 0
