@@ -44,7 +44,7 @@ func (m *Manager) Remove(ctx context.Context, o api.Order, d api.Done) (api.Done
 	accesses, tokens := m.cluster.Quorum.State().IssuedOn(o.To)
 	tokens = slices.DeleteFunc(tokens, func(id string) bool {
 		k, _ := s.Trust.Token(id)
-		return k.Revoked || k.Used >= k.Uses || m.cluster.Now().After(k.Until)
+		return !k.Usable(m.cluster.Now())
 	})
 	expel := quorum.Expel(o.To, o.By, removedWhy(o.Why))
 	expel.Force = o.Force

@@ -136,7 +136,7 @@ func (h *Handler) removeAgain(request api.Order, state quorum.State) (api.Done, 
 	accesses, tokens := state.IssuedOn(request.To)
 	isUsable := func(id string) bool {
 		token, _ := state.Trust.Token(id)
-		return !token.Revoked && token.Used < token.Uses && !h.cluster.Now().After(token.Until)
+		return token.Usable(h.cluster.Now())
 	}
 	if request.Force && (len(accesses) > 0 || slices.ContainsFunc(tokens, isUsable)) {
 		return api.Done{}, fmt.Errorf("%s was removed already, so --force does not revoke the credentials and tokens that were created on it: "+

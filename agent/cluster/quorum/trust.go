@@ -129,7 +129,7 @@ func (t Trust) Member(node string) (Enrolled, bool) {
 // Replaceable lists the members in whose place a token lets another host join at a time.
 func (t Trust) Replaceable(at time.Time) (nodes []string) {
 	for _, token := range t.Tokens {
-		if token.Replace && !token.unusable(at) {
+		if token.Replace && token.Usable(at) {
 			nodes = append(nodes, token.Node)
 		}
 	}
@@ -193,7 +193,7 @@ func (s State) changeTrust(c Command) (Trust, error) {
 		}
 		tokens := slices.Clone(t.Tokens)
 		for len(tokens) >= maxTokens {
-			i := slices.IndexFunc(tokens, func(o Token) bool { return o.unusable(c.At) })
+			i := slices.IndexFunc(tokens, func(o Token) bool { return !o.Usable(c.At) })
 			if i < 0 {
 				return t, fmt.Errorf("there are %d valid tokens already: withdraw some with `relevo token revoke`", len(tokens))
 			}
@@ -314,8 +314,8 @@ func (t *Trust) revokeTokens(ids []string) {
 
 var errCAChanging = errors.New("the CA is being changed, and what is created now would end with the old CA: try again in some seconds; `relevo rotate status` shows the progress")
 
-// unusable reports whether the token is revoked, used up or expired at the given time.
-func (k Token) unusable(at time.Time) bool { return k.Revoked || k.Used >= k.Uses || at.After(k.Until) }
+// Usable reports whether the token is neither revoked, used up nor expired at the given time.
+func (k Token) Usable(at time.Time) bool { return !k.Revoked && k.Used < k.Uses && !at.After(k.Until) }
 
 // withRemoved returns a copy of t.Removed that ends with a record of c.Node and its current key. An earlier record of
 // that name is dropped.

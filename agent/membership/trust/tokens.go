@@ -104,7 +104,7 @@ func (r *Registrar) revokeSpareTokens(ctx context.Context, node, used string) {
 	trust := r.cluster.Quorum.State().Trust
 	admitting, _ := trust.Token(used)
 	for _, k := range trust.Tokens {
-		if !k.Replace || k.Node != node || k.ID == used || k.Revoked || k.Used >= k.Uses || r.cluster.Now().After(k.Until) {
+		if !k.Replace || k.Node != node || k.ID == used || !k.Usable(r.cluster.Now()) {
 			continue
 		}
 		if err := r.cluster.Quorum.Apply(ctx, quorum.RevokeToken(k.ID, admitting.By)); err != nil {
