@@ -199,7 +199,7 @@ func (in observations) hasServices() bool {
 
 func (in observations) lostAdvice(node string) string {
 	if slices.Contains(in.awaitingNewHost, node) {
-		return "keep it off, and let its new host join with the token that was created for that"
+		return "keep it off, and let its new host join with the token that was created for that; if the old host is to stay, switch it on and revoke that token"
 	}
 	if in.hasServices() {
 		return fmt.Sprintf("check its power and its network; if it is gone for good, pull its plug and type "+
