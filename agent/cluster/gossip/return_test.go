@@ -6,16 +6,22 @@ import (
 	"time"
 )
 
+// startThree returns when all three see each other.
+func (l *lab) startThree() (a, b, c *host) {
+	a = l.start("a", 1)
+	b = l.start("b", 2, addr(1))
+	c = l.start("c", 3, addr(1))
+	l.eventually("three joined", time.Minute, allSee(a, b, c))
+	return a, b, c
+}
+
 // TestReturnThroughRestartedMember: c returns through a, which has forgotten that c failed. b has not.
 func TestReturnThroughRestartedMember(t *testing.T) {
 	for range 30 { // Serf lists the members in a random order
 		dir := t.TempDir()
 		synctest.Test(t, func(t *testing.T) {
 			l := newLab(t, dir)
-			a := l.start("a", 1)
-			b := l.start("b", 2, addr(1))
-			c := l.start("c", 3, addr(1))
-			l.eventually("three joined", time.Minute, allSee(a, b, c))
+			a, b, c := l.startThree()
 			time.Sleep(time.Minute) // a new member calls the others more often
 			c.stop()
 			l.eventually("c is missed", time.Minute, func() bool { return b.sees("c") == Failed })
@@ -36,10 +42,7 @@ func TestHeardMemberReturns(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		l := newLab(t, dir)
-		a := l.start("a", 1)
-		b := l.start("b", 2, addr(1))
-		c := l.start("c", 3, addr(1))
-		l.eventually("three joined", time.Minute, allSee(a, b, c))
+		a, b, c := l.startThree()
 		links := func(change func(from, to string)) {
 			for _, other := range []string{ip(1), ip(2)} {
 				change(other, ip(3))
