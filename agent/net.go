@@ -92,7 +92,7 @@ func (a *agent) portConfig(bindAddr string) peer.PortConfig {
 		Domains:   mux.Port.Domains,
 		Uploads:   mux.Port.Uploads,
 		Friend:    a.cluster.IsMemberAddr,
-		Heard:     func(node string) { a.cluster.Pool.Heard(node) },
+		Heard:     func(node string) { a.cluster.Pool.Heard(node) }, // the pool does not exist yet
 		Log:       a.cluster.Log,
 	}
 }

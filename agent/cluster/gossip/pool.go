@@ -80,7 +80,7 @@ type Pool struct {
 	changes   chan struct{} // these three have a buffer of one
 	newTags   chan struct{}
 	restart   chan string
-	heard     chan string
+	heard     chan string // see [Pool.Heard]
 	conflicts *conflicts
 	ring      *memberlist.Keyring
 

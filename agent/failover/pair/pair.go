@@ -74,7 +74,7 @@ type Bonder struct {
 	standby  *lease.PairStandby
 	recorded string  // the standby that the file of P2 names; "" = there is none
 	accepted string  // the partner as the arbiter knows it
-	refusal  refusal // the standby's last
+	refusal  refusal // why the last attempt at a bond has failed
 
 	takingOver        bool
 	wentAlone         bool // by P3, and the ledger does not know it yet

@@ -94,7 +94,7 @@ func (r *Registrar) storeRanks(ctx context.Context, in ranksRequest) (api.Done, 
 
 func (r *Registrar) handleRanks(ctx context.Context, _ string, in ranksRequest) (d api.Done, err error) {
 	demotion := quorum.SetRank(in.Members, quorum.RankMember, in.By)
-	demotion.Force = !in.Restrict // The caller may hold such a credential. The change of the CA ends them all.
+	demotion.Force = !in.Restrict // Force revokes their tokens and credentials. Restricting ends all of those with the old CA.
 	for _, c := range []quorum.Command{quorum.SetRank(in.Servers, quorum.RankServer, in.By), demotion} {
 		if len(c.Nodes) == 0 {
 			continue
