@@ -13,7 +13,7 @@ import (
 
 // noteAside remembers a host whose warning names a directory that it has put aside. Warnings end with the next work.
 func (t *Task) noteAside(host, warning string) {
-	if strings.Contains(warning, t.Record.Name+"/"+steps.AsidePrefix) && !slices.Contains(t.Record.AsideOn, host) {
+	if steps.ReportsAside(warning, t.Record.Name) && !slices.Contains(t.Record.AsideOn, host) {
 		t.Record.AsideOn = append(t.Record.AsideOn, host)
 	}
 }

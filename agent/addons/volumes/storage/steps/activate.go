@@ -15,8 +15,16 @@ import (
 	"relevo.dev/relevo/agent/api"
 )
 
-// AsidePrefix begins the name of a directory with data that was replaced. A step that makes one names it in a warning.
+// AsidePrefix begins the name of a directory with data that was replaced.
 const AsidePrefix = "aside-"
+
+// reportAside tells the owner of such a directory, and the master, which offers to delete it.
+func (t *task) reportAside(what, dir string) {
+	t.report.Warn("has put " + what + " aside, in " + filepath.Join(Dir(t.args.Name, t.args.Disk), filepath.Base(dir)))
+}
+
+// ReportsAside reports whether a warning of a step for the named workload is that of reportAside.
+func ReportsAside(warning, name string) bool { return strings.Contains(warning, name+"/"+AsidePrefix) }
 
 // isAside reports whether a directory name can be that of unused data: aside-TIME, or "data" on a former primary.
 func isAside(name string) bool {
@@ -30,7 +38,7 @@ func (t *task) putAside() (string, error) {
 		return "", nil
 	}
 	aside := t.host.newAsidePath(t.args.Name)
-	t.report.Warn("has put its former data aside, in " + filepath.Join(Dir(t.args.Name, t.args.Disk), filepath.Base(aside)))
+	t.reportAside("its former data", aside)
 	return filepath.Base(aside), renameDurably(t.dataDir(), aside)
 }
 

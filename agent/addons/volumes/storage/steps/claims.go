@@ -250,6 +250,7 @@ func (t *task) enclose(context.Context) error {
 			if err := os.Mkdir(aside, 0o700); err != nil {
 				return err
 			}
+			t.reportAside("the data of an earlier claim "+claim.Name, aside)
 			if err := renameDurably(to, filepath.Join(aside, claim.Name)); err != nil {
 				return err
 			}

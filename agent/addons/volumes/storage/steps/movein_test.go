@@ -2,6 +2,7 @@ package steps
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -49,6 +50,17 @@ func TestOldPathHasTheFilesWhileTheyMove(t *testing.T) {
 	h.hasMovedCleanly()
 	h.boot()
 	h.hasMovedCleanly()
+}
+
+func TestDataOfEarlierClaimIsReported(t *testing.T) {
+	h := newOldPathHost(t)
+	earlier := h.claimDir(pages.Name)
+	ok(t, errors.Join(os.MkdirAll(earlier, 0o700), os.WriteFile(earlier+"/text", []byte("earlier"), 0o644)))
+	h.onlyEnclose()
+	h.saves("first")
+	if aside, _ := filepath.Glob(h.dir + "/aside-*/pages/text"); len(aside) != 1 || !ReportsAside(fmt.Sprint(h.report), h.args.Name) {
+		t.Errorf("set aside are %q, and it reports %v", aside, h.report)
+	}
 }
 
 func TestInterruptedMoveIsRepeated(t *testing.T) {

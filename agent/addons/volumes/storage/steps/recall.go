@@ -90,7 +90,7 @@ func (t *task) putClaimAside(claim, aside string) error {
 	if err := errors.Join(os.MkdirAll(filepath.Join(t.dir, aside), 0o700), durable.Sync(t.dir)); err != nil {
 		return err
 	}
-	t.report.Warn("has put what the new claims had aside, in " + filepath.Join(Dir(t.args.Name, t.args.Disk), aside))
+	t.reportAside("what the new claims had", aside)
 	return renameDurably(dir, filepath.Join(t.dir, aside, claim))
 }
 
