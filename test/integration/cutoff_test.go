@@ -161,6 +161,23 @@ func TestEventsAfterCut(t *testing.T) {
 	}
 }
 
+// TestReconnectedHostReturnsAtOnce needs the peer port to tell gossip of the host. By itself gossip tries it every 30 s.
+func TestReconnectedHostReturnsAtOnce(t *testing.T) {
+	playCut(t, "n1 n2 v3", func(s cutScene) {
+		n1, others := s.Hosts[0], s.Hosts[1:]
+		for range 4 { // gossip may try it just then
+			s.CutBetween([]*testcluster.Host{n1}, others, true)
+			s.age()
+			if listsService(others[0], "Shop", "n1") {
+				s.T.Fatal("n1 is not missed")
+			}
+			s.CutBetween([]*testcluster.Host{n1}, others, false)
+			s.Until(10*time.Second, "n1 is back", func() bool { return listsService(others[0], "Shop", "n1") })
+			s.age()
+		}
+	})
+}
+
 // TestEventsAfterShortCut heals the cut while the host is giving the others up. Gossip then spreads its news.
 func TestEventsAfterShortCut(t *testing.T) {
 	t.Parallel()
