@@ -239,5 +239,9 @@ func (r readers) loseBackups(t *testing.T, c *bareCluster, writer *node) {
 	r.follow(t, "the end of the backups", lists(api.CodeBackupStoppedRemoved))
 	r.console.types(t, "backup list", 3, "Its last known good backup is /root/saved/")
 	r.console.types(t, "backup forget", 0)
-	r.follow(t, "a cluster without backups", isWell)
+	r.follow(t, "a cluster without backups", func(s api.Status) bool {
+		// The writer was a server. The rotation that this asks for would end the page's session.
+		s.Problems = slices.DeleteFunc(slices.Clone(s.Problems), func(p api.Problem) bool { return p.Code == api.CodeKeyExposed })
+		return isWell(s)
+	})
 }
