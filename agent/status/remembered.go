@@ -2,7 +2,6 @@ package status
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -65,10 +64,7 @@ func (r *Reporter) memoryPath() string { return filepath.Join(r.cluster.Config.D
 // loadMemory returns what this host has stored of the others' problems.
 func (r *Reporter) loadMemory() *problemMemory {
 	var stored problemMemory
-	text, err := durable.ReadBounded(r.memoryPath(), maxMemoryBytes)
-	if err == nil {
-		err = json.Unmarshal(text, &stored)
-	}
+	err := durable.ReadJSON(r.memoryPath(), maxMemoryBytes, &stored)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.cluster.Log.Warn("the problems of members that are off are forgotten", "file", r.memoryPath(), "err", err)
 	}
@@ -139,10 +135,7 @@ func (r *Reporter) refreshMemory(ctx context.Context) (changed bool) {
 }
 
 func (r *Reporter) saveMemory() (saved bool) {
-	text, err := json.Marshal(r.remembered.Load())
-	if err == nil {
-		err = durable.Replace(r.memoryPath(), text, 0o600)
-	}
+	err := durable.WriteJSON(r.memoryPath(), r.remembered.Load())
 	if err != nil {
 		r.cluster.WarnOnce("the problems of the other members could not be stored", err)
 	}

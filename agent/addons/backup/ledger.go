@@ -58,11 +58,7 @@ const (
 func (k *Keeper) ledgerPath() string { return filepath.Join(k.Cluster.Config.DataDir, "backups.json") }
 
 func (k *Keeper) readLedger() {
-	text, err := durable.ReadBounded(k.ledgerPath(), maxLedger)
-	if err == nil {
-		err = json.Unmarshal(text, &k.ledger.record)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.ReadJSON(k.ledgerPath(), maxLedger, &k.ledger.record); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		k.ledger.record = record{}
 		k.Cluster.Log.Warn("the list of this host's backups cannot be read, and begins anew", "err", err)
 	}
@@ -172,7 +168,7 @@ func (k *Keeper) recordNote(who api.Who, n api.BackupNote) error {
 	if (n.Written != nil && !n.Written.Manual) || (n.Failure != "" && n.Folder == folder) { // not of a backup by hand meanwhile
 		l.result = &n
 	}
-	text, err := json.Marshal(l.record)
+	updated := l.record
 	l.mu.Unlock()
 	wait.Wake(k.expectations.changed)
 	if repeats {
@@ -184,10 +180,7 @@ func (k *Keeper) recordNote(who api.Who, n api.BackupNote) error {
 	if e.Subject != "" {
 		k.Hooks.Post(e)
 	}
-	if err != nil {
-		return err
-	}
-	return durable.Replace(k.ledgerPath(), text, 0o600)
+	return durable.WriteJSON(k.ledgerPath(), updated)
 }
 
 // Writer describes this host's backups; nil = it has written none, and is not meant to.

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -40,10 +39,7 @@ func (k *Keeper) expectationPath() string {
 
 func (k *Keeper) loadExpectation() {
 	var m storedExpectation
-	text, err := durable.ReadBounded(k.expectationPath(), maxLedger)
-	if err == nil {
-		err = json.Unmarshal(text, &m)
-	}
+	err := durable.ReadJSON(k.expectationPath(), maxLedger, &m)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		k.Cluster.Log.Warn("cannot read which backups are expected; the other members will tell", "err", err)
 	}
@@ -77,11 +73,7 @@ func (k *Keeper) saveExpectation() error {
 	if m == k.expectations.saved {
 		return nil
 	}
-	text, err := json.Marshal(m)
-	if err == nil {
-		err = durable.Replace(k.expectationPath(), text, 0o600)
-	}
-	if err != nil {
+	if err := durable.WriteJSON(k.expectationPath(), m); err != nil {
 		return fmt.Errorf("write %s: %w", k.expectationPath(), err)
 	}
 	k.expectations.saved = m

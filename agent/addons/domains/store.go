@@ -2,7 +2,6 @@ package domains
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -38,11 +37,7 @@ type store struct {
 func (s *store) open(dir, cluster string) error {
 	s.path, s.cluster = filepath.Join(dir, "domains.json"), cluster
 	var f bookFile
-	text, err := durable.ReadBounded(s.path, maxBookFile)
-	if err == nil {
-		err = json.Unmarshal(text, &f)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.ReadJSON(s.path, maxBookFile, &f); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read the peerings in %s: %w", s.path, err)
 	}
 	if f.Cluster == cluster {
@@ -75,11 +70,7 @@ func (s *store) save() error {
 	if digest == s.written {
 		return nil
 	}
-	text, err := json.Marshal(bookFile{s.cluster, book})
-	if err == nil {
-		err = durable.Replace(s.path, text, 0o600)
-	}
-	if err != nil {
+	if err := durable.WriteJSON(s.path, bookFile{s.cluster, book}); err != nil {
 		return fmt.Errorf("store the peerings in %s: %w", s.path, err)
 	}
 	s.written = digest

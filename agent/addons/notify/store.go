@@ -2,7 +2,6 @@ package notify
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -45,12 +44,9 @@ type file struct {
 
 func (f *file) load() (fileContent, error) {
 	var s fileContent
-	text, err := durable.ReadBounded(f.path, maxFile)
+	err := durable.ReadJSON(f.path, maxFile, &s)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fileContent{}, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &s)
 	}
 	if err != nil {
 		return fileContent{}, fmt.Errorf("read %s: %w", f.path, err)
@@ -71,11 +67,7 @@ func (f *file) save(content func() fileContent) error {
 	if s.digest() == f.written {
 		return nil
 	}
-	text, err := json.Marshal(s)
-	if err == nil {
-		err = durable.Replace(f.path, text, 0o600)
-	}
-	if err != nil {
+	if err := durable.WriteJSON(f.path, s); err != nil {
 		return fmt.Errorf("write %s: %w", f.path, err)
 	}
 	f.written = s.digest()

@@ -2,13 +2,13 @@ package web
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -80,10 +80,7 @@ type identity struct {
 func loadIdentity(cfg Config) *identity {
 	i := &identity{cfg: cfg, changed: make(chan struct{}, 1)}
 	var s state
-	text, err := durable.ReadBounded(filepath.Join(cfg.StateDir, stateFile), maxState)
-	if err == nil {
-		err = json.Unmarshal(text, &s)
-	}
+	err := durable.ReadJSON(filepath.Join(cfg.StateDir, stateFile), maxState, &s)
 	if err == nil {
 		err = s.parse()
 	}
@@ -119,10 +116,7 @@ func (i *identity) current(ctx context.Context) (*state, error) {
 }
 
 func (i *identity) refresh(ctx context.Context) (err error) {
-	old := i.state.Load()
-	if old == nil {
-		old = &state{Version: stateVersion}
-	}
+	old := cmp.Or(i.state.Load(), &state{Version: stateVersion})
 	next := *old
 	if next.Page, err = i.cfg.Agent.Page(ctx); err != nil {
 		return err
@@ -140,11 +134,7 @@ func (i *identity) refresh(ctx context.Context) (err error) {
 	}
 	i.state.Store(&next)
 	wait.Wake(i.changed)
-	text, err := json.Marshal(next)
-	if err != nil {
-		return err
-	}
-	return durable.Replace(filepath.Join(i.cfg.StateDir, stateFile), text, 0o600)
+	return durable.WriteJSON(filepath.Join(i.cfg.StateDir, stateFile), next)
 }
 
 // certify gives s a new key with its certificate.

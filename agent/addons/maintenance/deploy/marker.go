@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,11 +16,7 @@ func MarkerFile(dataDir string) string { return filepath.Join(dataDir, "deploy.j
 
 // ReadMarker returns nil if no deployment has touched this board.
 func ReadMarker(dataDir string) (m *plan.Marker, err error) {
-	text, err := durable.ReadBounded(MarkerFile(dataDir), 4<<10)
-	if err == nil {
-		err = json.Unmarshal(text, &m)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.ReadJSON(MarkerFile(dataDir), 4<<10, &m); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read %s: %w; without that file, k3s here counts as installed by hand: delete it", MarkerFile(dataDir), err)
 	}
 	return m, nil

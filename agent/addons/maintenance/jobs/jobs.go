@@ -10,7 +10,6 @@ package jobs
 import (
 	"context"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -65,11 +64,7 @@ type Runner struct {
 // New makes a Runner. units nil = those of systemd.
 func New(c *cluster.Directory, a *audit.Auditor, units Units) *Runner {
 	r := &Runner{cluster: c, audit: a, units: units, node: c.Config.Node, wake: make(chan struct{}, 1)}
-	text, err := durable.ReadBounded(r.jobFile(), 4<<20)
-	if err == nil {
-		err = json.Unmarshal(text, &r.job)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.ReadJSON(r.jobFile(), 4<<20, &r.job); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.job = nil
 		c.Log.Warn("the last job of this host is forgotten", "file", r.jobFile(), "err", err)
 	}
@@ -236,7 +231,7 @@ func (r *Runner) begin(ctx context.Context, j api.Job, by string) (*api.Job, err
 		return nil, err
 	}
 	j.ID, j.Leader, j.By, j.State, j.Started = NewID(), r.node, by, api.JobRunning, r.cluster.Now().UTC()
-	if err := r.save(&j); err != nil {
+	if err := durable.WriteJSON(r.jobFile(), &j); err != nil {
 		return nil, fmt.Errorf("nothing was begun: %w; check the disk of %s", err, r.node)
 	}
 	r.job = &j
@@ -271,14 +266,6 @@ func (r *Runner) claimLead(ctx context.Context) error {
 			return err
 		}
 	}
-}
-
-func (r *Runner) save(j *api.Job) error {
-	text, err := json.Marshal(j)
-	if err != nil {
-		return err
-	}
-	return durable.Replace(r.jobFile(), text, 0o600)
 }
 
 func (r *Runner) orderStop(ctx context.Context, o api.Order, d api.Done) (api.Done, error) {

@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/addons/maintenance/jobs/step"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/events/audit"
+	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/wait"
 )
 
@@ -134,7 +135,7 @@ func (r *Runner) updateJob(keep bool, f func(*api.Job)) {
 	defer r.mu.Unlock()
 	f(r.job)
 	if keep {
-		if err := r.save(r.job); err != nil {
+		if err := durable.WriteJSON(r.jobFile(), r.job); err != nil {
 			r.cluster.Log.Warn("the progress of the job is not kept over a restart", "err", err)
 		}
 	}

@@ -1,7 +1,6 @@
 package renumber
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,14 +18,7 @@ func markerFile(dataDir string) string { return filepath.Join(dataDir, "vip.json
 
 // ReadMarker returns the marker of this host, which is empty if there is none.
 func ReadMarker(dataDir string) (m plan.Marker, err error) {
-	text, err := durable.ReadBounded(markerFile(dataDir), 32<<10)
-	if errors.Is(err, fs.ErrNotExist) {
-		return m, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &m)
-	}
-	if err != nil {
+	if err := durable.ReadJSON(markerFile(dataDir), 32<<10, &m); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return plan.Marker{}, fmt.Errorf("read %s: %w; delete that file", markerFile(dataDir), err)
 	}
 	return m, nil
@@ -37,11 +29,7 @@ func SaveMarker(dataDir string, m plan.Marker) error {
 	if !m.Address.IsValid() && !m.Next.Address.IsValid() {
 		return os.RemoveAll(markerFile(dataDir))
 	}
-	text, err := json.Marshal(m)
-	if err != nil {
-		return err
-	}
-	return durable.Replace(markerFile(dataDir), text, 0o600)
+	return durable.WriteJSON(markerFile(dataDir), m)
 }
 
 // Problems reports a move that is deferred, was interrupted, or has missed a host that is back.

@@ -65,14 +65,7 @@ func MarkerFile(dataDir string) string { return filepath.Join(dataDir, "update.j
 // ReadMarker returns the marker of this host.
 func ReadMarker(dataDir string) (Marker, error) {
 	var m Marker
-	text, err := durable.ReadBounded(MarkerFile(dataDir), 1<<20)
-	if errors.Is(err, fs.ErrNotExist) {
-		return m, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &m)
-	}
-	if err != nil {
+	if err := durable.ReadJSON(MarkerFile(dataDir), 1<<20, &m); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Marker{}, fmt.Errorf("read %s: %w; delete that file", MarkerFile(dataDir), err)
 	}
 	return m, nil

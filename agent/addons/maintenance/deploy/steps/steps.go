@@ -104,11 +104,7 @@ func (t *task) readMarker() (*plan.Marker, error) {
 }
 
 func (t *task) saveMarker(m *plan.Marker) error {
-	text, err := json.Marshal(m)
-	if err != nil {
-		return err
-	}
-	return durable.Replace(deploy.MarkerFile(t.Config.DataDir), text, 0o600)
+	return durable.WriteJSON(deploy.MarkerFile(t.Config.DataDir), m)
 }
 
 // fetchKeys gets the tokens and settings of k3s from the master. It waits through a change of master.

@@ -99,13 +99,7 @@ func (r *Report) Away(ctx context.Context) error {
 	return cmp.Or(err, ctx.Err())
 }
 
-func (r *Report) write() error {
-	text, err := json.Marshal(r.outcome)
-	if err != nil {
-		return err
-	}
-	return durable.Replace(r.path, text, 0o600)
-}
+func (r *Report) write() error { return durable.WriteJSON(r.path, r.outcome) }
 
 // Run carries out the order id in dir. Its error only tells that no outcome could be left.
 func Run(ctx context.Context, dir, id string, list map[string]Step, log io.Writer) error {

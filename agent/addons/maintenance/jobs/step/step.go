@@ -95,13 +95,7 @@ func lateUnitName(id string) string { return "relevo-late-step@" + id + ".servic
 func orderFile(dir, id string) string   { return filepath.Join(dir, id+".order") }
 func outcomeFile(dir, id string) string { return filepath.Join(dir, id+".outcome") }
 
-func readJSON(path string, v any) error {
-	text, err := durable.ReadBounded(path, maxFile)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(text, v)
-}
+func readJSON(path string, v any) error { return durable.ReadJSON(path, maxFile, v) }
 
 // Begin starts a step, unless that was done in this boot.
 func (u Units) Begin(ctx context.Context, o Order) (began bool, err error) {
