@@ -9,61 +9,45 @@ import (
 	"strconv"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
 	"relevo.dev/relevo/agent/util/yamlread"
 )
 
-func interfaceName(p *string) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.Text(n, path, "the name of a network interface")
-		if !ok {
-			return
-		}
+func interfaceName(p *string) binding {
+	return parsed(p, "the name of a network interface", func(s string) (string, error) {
 		// The kernel's own rule: at most 15 bytes, no slash, no space, no colon.
 		if len(s) == 0 || len(s) > 15 || s == "." || s == ".." || strings.ContainsAny(s, "/: \t") {
-			d.Fail(n, path, "%s is not the name of a network interface, such as eth0 or wlan0; address labels (eth0:1) and long alternative names are not supported", yamlread.Quote(s))
-			return
+			return "", fmt.Errorf("%s is not the name of a network interface, such as eth0 or wlan0; address labels (eth0:1) and long alternative names are not supported", yamlread.Quote(s))
 		}
-		*p = s
-	}
+		return s, nil
+	})
 }
 
-func addr(p *netip.Addr) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.Text(n, path, "an IP address")
-		if !ok || s == "" {
-			*p = netip.Addr{}
-			return
-		}
+func addr(p *netip.Addr) binding {
+	return parsed(p, "an IP address", func(s string) (netip.Addr, error) {
 		a, err := netip.ParseAddr(strings.TrimSpace(s))
 		switch {
+		case s == "":
+			return netip.Addr{}, nil
 		case err != nil:
-			d.Fail(n, path, "%s is not an IP address, such as 192.168.1.10%s", yamlread.Quote(s), addressSlip(s))
+			return a, fmt.Errorf("%s is not an IP address, such as 192.168.1.10%s", yamlread.Quote(s), addressSlip(s))
 		case a.IsUnspecified() || a.IsMulticast():
-			d.Fail(n, path, "%s is not the address of one host", yamlread.Quote(s))
-		default:
-			*p = a.Unmap()
+			return a, fmt.Errorf("%s is not the address of one host", yamlread.Quote(s))
 		}
-	}
+		return a.Unmap(), nil
+	})
 }
 
 // TiebreakerGateway is the tiebreaker that stands for the gateway of the agent's interface.
 const TiebreakerGateway = "gateway"
 
-func tiebreaker(p *string) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.Text(n, path, TiebreakerGateway+" or an IPv4 address")
-		if !ok {
-			return
-		}
+func tiebreaker(p *string) binding {
+	return parsed(p, TiebreakerGateway+" or an IPv4 address", func(s string) (string, error) {
 		s = strings.ToLower(strings.TrimSpace(s))
 		if a, err := netip.ParseAddr(s); s != TiebreakerGateway && (err != nil || !a.Is4() || (!a.IsGlobalUnicast() && !a.IsLinkLocalUnicast())) {
-			d.Fail(n, path, "%s is neither %s nor the IPv4 address of a device on the LAN, such as 192.168.1.1%s", yamlread.Quote(s), TiebreakerGateway, addressSlip(s))
-			return
+			return "", fmt.Errorf("%s is neither %s nor the IPv4 address of a device on the LAN, such as 192.168.1.1%s", yamlread.Quote(s), TiebreakerGateway, addressSlip(s))
 		}
-		*p = s
-	}
+		return s, nil
+	})
 }
 
 func checkHost(h string) error {
@@ -117,88 +101,65 @@ func expandListen(s string) string {
 	return s
 }
 
-func listen(p *string) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.Text(n, path, "an address such as 127.0.0.1:7948")
-		if !ok {
-			return
-		}
+func listen(p *string) binding {
+	return parsed(p, "an address such as 127.0.0.1:7948", func(s string) (string, error) {
 		ap, err := netip.ParseAddrPort(expandListen(s))
 		if err != nil {
-			d.Fail(n, path, `%s is not an address to listen on: names are not supported, and ip:port is needed, such as 127.0.0.1:7948 or 0.0.0.0:7948; "" = off%s`, yamlread.Quote(s), addressSlip(s))
-			return
+			return "", fmt.Errorf(`%s is not an address to listen on: names are not supported, and ip:port is needed, such as 127.0.0.1:7948 or 0.0.0.0:7948; "" = off%s`, yamlread.Quote(s), addressSlip(s))
 		}
 		if ap.Port() == 0 || ap.Addr().IsMulticast() {
-			d.Fail(n, path, "%s is not an address to listen on: a port from 1 to 65535 on an address of this host is needed", yamlread.Quote(s))
-			return
+			return "", fmt.Errorf("%s is not an address to listen on: a port from 1 to 65535 on an address of this host is needed", yamlread.Quote(s))
 		}
-		*p = ap.String()
-	}
+		return ap.String(), nil
+	})
 }
 
-func apiURL(p *string) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.Text(n, path, "a URL such as https://127.0.0.1:6443")
-		if !ok {
-			return
-		}
+func apiURL(p *string) binding {
+	return parsed(p, "a URL such as https://127.0.0.1:6443", func(s string) (string, error) {
 		if strings.HasPrefix(s, "unix") || strings.Contains(s, ",") {
-			d.Fail(n, path, "%s: unix sockets and lists of endpoints are not supported: write one URL, such as https://127.0.0.1:6443", yamlread.Quote(s))
-			return
+			return "", fmt.Errorf("%s: unix sockets and lists of endpoints are not supported: write one URL, such as https://127.0.0.1:6443", yamlread.Quote(s))
 		}
 		if !strings.Contains(s, "://") {
-			d.Fail(n, path, "%s is not a URL, such as https://127.0.0.1:6443: an address without a scheme is not supported", yamlread.Quote(s))
-			return
+			return "", fmt.Errorf("%s is not a URL, such as https://127.0.0.1:6443: an address without a scheme is not supported", yamlread.Quote(s))
 		}
 		u, err := url.Parse(s)
 		if err != nil || u.Hostname() == "" || checkHost(u.Hostname()) != nil || len(s) > 1024 {
-			d.Fail(n, path, "%s is not a URL, such as https://127.0.0.1:6443", yamlread.Quote(s))
-			return
+			return "", fmt.Errorf("%s is not a URL, such as https://127.0.0.1:6443", yamlread.Quote(s))
 		}
 		if port := u.Port(); port != "" {
 			if v, err := strconv.Atoi(port); err != nil || v < 1 || v > 65535 {
-				d.Fail(n, path, "%s: port %s is out of range: 1 to 65535 are allowed", yamlread.Quote(s), yamlread.Quote(port))
-				return
+				return "", fmt.Errorf("%s: port %s is out of range: 1 to 65535 are allowed", yamlread.Quote(s), yamlread.Quote(port))
 			}
 		}
 		switch {
 		case u.Scheme != "https" && !(u.Scheme == "http" && isLoopback(u.Hostname())):
-			d.Fail(n, path, "%s: https is needed (http is allowed on loopback only): the agent sends credentials there", yamlread.Quote(s))
+			return "", fmt.Errorf("%s: https is needed (http is allowed on loopback only): the agent sends credentials there", yamlread.Quote(s))
 		case u.User != nil || u.RawQuery != "" || u.Fragment != "" || strings.Trim(u.Path, "/") != "":
-			d.Fail(n, path, "%s: a user, path or query is not supported: only scheme, host and port are allowed, such as https://127.0.0.1:6443", yamlread.Quote(s))
-		default:
-			*p = strings.TrimRight(s, "/")
+			return "", fmt.Errorf("%s: a user, path or query is not supported: only scheme, host and port are allowed, such as https://127.0.0.1:6443", yamlread.Quote(s))
 		}
-	}
+		return strings.TrimRight(s, "/"), nil
+	})
 }
 
-func vipAddress(p *netip.Prefix) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		const want = "an IPv4 address with its prefix length, such as 192.168.1.100/24"
-		s, ok := d.Text(n, path, want)
-		if !ok {
-			return
-		}
+func vipAddress(p *netip.Prefix) binding {
+	const want = "an IPv4 address with its prefix length, such as 192.168.1.100/24"
+	return parsed(p, want, func(s string) (netip.Prefix, error) {
 		pre, err := netip.ParsePrefix(strings.ReplaceAll(s, " ", ""))
 		if pre.Addr().Is6() {
-			d.Fail(n, path, "%s: %s is needed; IPv6 is not supported", yamlread.Quote(s), want)
-			return
+			return netip.Prefix{}, fmt.Errorf("%s: %s is needed; IPv6 is not supported", yamlread.Quote(s), want)
 		}
 		if err != nil {
-			d.Fail(n, path, "%s: %s is needed%s", yamlread.Quote(s), want, addressSlip(s))
-			return
+			return netip.Prefix{}, fmt.Errorf("%s: %s is needed%s", yamlread.Quote(s), want, addressSlip(s))
 		}
 		a := pre.Addr()
 		if a.IsUnspecified() || a.IsMulticast() || a.IsLoopback() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}) || pre.Bits() < 8 {
-			d.Fail(n, path, "%s cannot be the address of a host on a LAN: %s is needed", yamlread.Quote(s), want)
-			return
+			return netip.Prefix{}, fmt.Errorf("%s cannot be the address of a host on a LAN: %s is needed", yamlread.Quote(s), want)
 		}
 		if pre.Bits() <= 30 && (a == pre.Masked().Addr() || a == broadcast(pre)) {
-			d.Fail(n, path, "%s is the network itself or its broadcast address: %s is needed", yamlread.Quote(s), want)
-			return
+			return netip.Prefix{}, fmt.Errorf("%s is the network itself or its broadcast address: %s is needed", yamlread.Quote(s), want)
 		}
-		*p = pre
-	}
+		return pre, nil
+	})
 }
 
 func broadcast(p netip.Prefix) netip.Addr {

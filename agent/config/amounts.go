@@ -14,14 +14,14 @@ import (
 )
 
 // orOff also accepts the word off, which means zero, and what means the same.
-func orOff(p *time.Duration, set setter) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
+func orOff(p *time.Duration, b binding) binding {
+	return binding{unquoted(orOffText(*p)), func(d *decoder, n *yaml.Node, path string) {
 		if on, ok := plaintext.Truth(n.Value); ok && !on {
 			*p = 0
 			return
 		}
-		set(d, n, path)
-	}
+		b.set(d, n, path)
+	}}
 }
 
 func orOffText(d time.Duration) string {
@@ -33,15 +33,15 @@ func orOffText(d time.Duration) string {
 
 // timeOfDay reads HH:MM as the time since midnight. Quotes are not needed: the YAML library
 // does not read such values as numbers, as YAML 1.1 would.
-func timeOfDay(p *time.Duration) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
+func timeOfDay(p *time.Duration) binding {
+	return binding{timeOfDayText(*p), func(d *decoder, n *yaml.Node, path string) {
 		t, ok := parseTimeOfDay(n.Value)
 		if n.Kind != yaml.ScalarNode || !ok {
 			d.Fail(n, path, "is %s: a time of day such as \"03:00\" is needed; %s", yamlread.Describe(n), unsupportedTimes)
 			return
 		}
 		*p = t
-	}
+	}}
 }
 
 const unsupportedTimes = "seconds, time zones, and the expressions of cron and OnCalendar= are not supported"
@@ -61,8 +61,8 @@ func timeOfDayText(d time.Duration) string {
 
 // mebibytes reads an amount such as 600MiB or 1.5 GiB and stores it in bytes, rounded down to whole MiB.
 // People write MB for the same, systemd M, and Kubernetes Mi.
-func mebibytes(p *int64, low, high int64) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
+func mebibytes(p *int64, low, high int64) binding {
+	return binding{unquoted(fmt.Sprintf("%dMiB", *p>>20)), func(d *decoder, n *yaml.Node, path string) {
 		number := strings.TrimRight(n.Value, "KMGIBkmgib")
 		unit := strings.TrimSuffix(strings.TrimSuffix(strings.ToLower(n.Value[len(number):]), "b"), "i")
 		size := map[string]float64{"k": 1.0 / 1024, "m": 1, "g": 1024}[unit]
@@ -76,5 +76,5 @@ func mebibytes(p *int64, low, high int64) setter {
 		default:
 			*p = int64(v) << 20
 		}
-	}
+	}}
 }

@@ -49,20 +49,20 @@ func backup(c *Backup) []field {
 			}
 		}),
 		value("recipients", recipients(&c.Recipients)),
-		value("applications", func(d *decoder, n *yaml.Node, path string) {
+		value("applications", binding{c.Applications, func(d *decoder, n *yaml.Node, path string) {
 			c.ApplicationsSet = true
-			boolean(&c.Applications)(d, n, path)
-		}),
+			d.Boolean(&c.Applications)(n, path)
+		}}),
 	}
 }
 
-func recipients(p *[]string) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		list(p, 16, Recipient)(d, n, path)
+func recipients(p *[]string) binding {
+	return binding{*p, func(d *decoder, n *yaml.Node, path string) {
+		list(p, 16, Recipient).set(d, n, path)
 		if err := CheckRecipientMix(*p); err != nil {
 			d.Fail(n, path, "%v", err)
 		}
-	}
+	}}
 }
 
 const (
@@ -105,20 +105,6 @@ func CheckRecipientMix(keys []string) error {
 		}
 	}
 	return nil
-}
-
-func (w *writer) backup(c Backup) {
-	w.raw(0, "backup", "")
-	w.str(1, "folder", c.Folder)
-	w.raw(1, "every", orOffText(c.Every))
-	w.str(1, "at", timeOfDayText(c.At))
-	w.raw(1, "check_every", orOffText(c.CheckEvery))
-	w.raw(1, "keep", "")
-	w.raw(2, "days", strconv.Itoa(c.Keep.Days))
-	w.raw(2, "weeks", strconv.Itoa(c.Keep.Weeks))
-	w.raw(2, "months", strconv.Itoa(c.Keep.Months))
-	w.list(1, "recipients", c.Recipients)
-	w.raw(1, "applications", strconv.FormatBool(c.Applications))
 }
 
 // BackupSection returns the lines that make a host write a backup every night.

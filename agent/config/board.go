@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -38,10 +39,7 @@ const (
 func (b Board) StartTimeout() time.Duration {
 	t := 4 * b.Ready
 	if b.Ready == 0 {
-		clock := b.MHz
-		if clock == 0 {
-			clock = 1000
-		}
+		clock := cmp.Or(b.MHz, 1000)
 		t = 30 * StartWork * StartClock / time.Duration(clock)
 		if b.Cores < 2 {
 			t *= 2

@@ -10,7 +10,7 @@
 // the start timeout of k3s depends. [Config.YAML] returns the settings as a file again, and
 // [Config.Reload] tells which changes need a restart. Nothing here writes to the host.
 //
-// A new key is a field and its default here, a line each in schema.go and write.go, and an
+// A new key is a field and its default here, a line in schema.go, and an
 // explanation in reference.yaml; alike.go tells whether the hosts compare it. If a reload shall apply it, it is also in reload.go and in
 // docs/operate.md, and is read from Live of the cluster's Directory: Config has the settings from
 // the start of the agent.

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 
-	"go.yaml.in/yaml/v3"
-
 	"relevo.dev/relevo/agent/util/yamlread"
 )
 
@@ -36,20 +34,15 @@ func dns(c *DNS) []field {
 }
 
 // dnsListen also takes an address without a port.
-func dnsListen(p *string) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.Text(n, path, "an address such as 0.0.0.0:53")
-		if !ok {
-			return
-		}
+func dnsListen(p *string) binding {
+	return parsed(p, "an address such as 0.0.0.0:53", func(s string) (string, error) {
 		for _, form := range []string{"%s", "%s:53", "[%s]:53"} {
 			if at, err := netip.ParseAddrPort(fmt.Sprintf(form, expandListen(s))); err == nil && at.Port() != 0 && !at.Addr().IsMulticast() {
-				*p = at.String()
-				return
+				return at.String(), nil
 			}
 		}
-		d.Fail(n, path, `%s is not an address to listen on: names are not supported, and ip or ip:port is needed, such as 0.0.0.0:53; "" = off%s`, yamlread.Quote(s), addressSlip(s))
-	}
+		return "", fmt.Errorf(`%s is not an address to listen on: names are not supported, and ip or ip:port is needed, such as 0.0.0.0:53; "" = off%s`, yamlread.Quote(s), addressSlip(s))
+	})
 }
 
 func network(s string) (string, error) {
@@ -61,13 +54,4 @@ func network(s string) (string, error) {
 		return "", fmt.Errorf("%s is not a network, such as 192.168.2.0/24; names, netmasks and shortened addresses are not supported", yamlread.Quote(s))
 	}
 	return p.Masked().String(), nil
-}
-
-func (w *writer) domains(c *Config) {
-	w.raw(0, "domains", "")
-	w.str(1, "publish", string(c.Domains.Publish))
-	w.str(1, "import", c.Domains.Import)
-	w.raw(0, "dns", "")
-	w.str(1, "listen", c.DNS.Listen)
-	w.list(1, "allow", c.DNS.Allow)
 }

@@ -1,9 +1,6 @@
 package config
 
-import (
-	"strconv"
-	"time"
-)
+import "time"
 
 // Health holds the thresholds at which a condition of this host begins; reference.yaml gives
 // the reasons. A condition ends at a clearly better value, which is not configurable.
@@ -52,24 +49,4 @@ func health(h *Health) []field {
 		value("weak_signal_dbm", integer(&h.WeakSignalDBm, -110, -30)),
 		value("probe", orZero(&h.Probe, duration(&h.Probe, 10*time.Minute, 24*time.Hour))),
 	}
-}
-
-func (w *writer) health(h Health) {
-	num := func(key string, v int) { w.raw(1, key, strconv.Itoa(v)) }
-	w.raw(0, "health", "")
-	num("disk_free_percent", h.DiskFreePercent)
-	num("disk_free_mb", h.DiskFreeMB)
-	num("inodes_free_percent", h.InodesFreePercent)
-	w.raw(1, "slow_write", Short(h.SlowWrite))
-	num("drive_errors", h.DriveErrors)
-	num("worn_percent", h.WornPercent)
-	num("hot_celsius", h.HotCelsius)
-	num("memory_free_percent", h.MemoryFreePercent)
-	num("memory_stall_percent", h.MemoryStallPercent)
-	w.raw(1, "unsynced_for", Short(h.UnsyncedFor))
-	w.raw(1, "clock_jump", Short(h.ClockJump))
-	num("carrier_changes", h.CarrierChanges)
-	num("link_error_percent", h.LinkErrorPercent)
-	num("weak_signal_dbm", h.WeakSignalDBm)
-	w.raw(1, "probe", Short(h.Probe))
 }

@@ -113,11 +113,7 @@ func (d *decoder) etcd(cp *ControlPlane) {
 // k3s fills in the paths, units and credentials of a k3s server, following its own layout below
 // the data directory.
 func (d *decoder) k3s(c *Config, cp *ControlPlane) {
-	fill := func(p *string, v string) {
-		if *p == "" {
-			*p = v
-		}
-	}
+	fill := func(p *string, v string) { *p = cmp.Or(*p, v) }
 	fill(&cp.DataDir, k3sDataDir)
 	server := filepath.Join(cp.DataDir, "server")
 	if !d.given("units") {

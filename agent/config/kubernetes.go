@@ -2,7 +2,6 @@ package config
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -96,8 +95,8 @@ func namespace(s string) (string, error) {
 	return s, nil
 }
 
-func selector(p *string) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
+func selector(p *string) binding {
+	return binding{*p, func(d *decoder, n *yaml.Node, path string) {
 		if n.Kind == yaml.MappingNode {
 			d.Fail(n, path, "is a section, but matchLabels and matchExpressions are not supported: write it as for `kubectl get -l`, such as announce=lan")
 			return
@@ -111,21 +110,16 @@ func selector(p *string) setter {
 			return
 		}
 		*p = s
-	}
+	}}
 }
 
-func nodeObject(p *string) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.Text(n, path, "the name of a Node")
-		if !ok {
-			return
-		}
+func nodeObject(p *string) binding {
+	return parsed(p, "the name of a Node", func(s string) (string, error) {
 		if len(validation.IsDNS1123Subdomain(s)) > 0 {
-			d.Fail(n, path, "%s cannot be the name of a Node: see `kubectl get nodes`", yamlread.Quote(s))
-			return
+			return "", fmt.Errorf("%s cannot be the name of a Node: see `kubectl get nodes`", yamlread.Quote(s))
 		}
-		*p = s
-	}
+		return s, nil
+	})
 }
 
 // kubernetesAPI checks the keys of the section kubernetes against each other.
@@ -163,24 +157,4 @@ func (d *decoder) credentials(base string, a KubernetesAPI, needed string) {
 	case a.ClientCertFile != "" && a.TokenFile != "":
 		d.Fail(d.nodes[at("token_file")], at("token_file"), "cannot be used together with client_cert_file: remove one of them")
 	}
-}
-
-func (w *writer) kubernetes(k Kubernetes) {
-	w.raw(0, "kubernetes", "")
-	w.str(1, "services", string(k.Services))
-	w.list(1, "namespaces", k.Namespaces)
-	w.str(1, "selector", k.Selector)
-	w.raw(1, "load_balancer", strconv.FormatBool(k.LoadBalancer))
-	w.raw(1, "conditions", strconv.FormatBool(k.Conditions))
-	w.str(1, "node", k.Node)
-	w.raw(1, "api", "")
-	w.apiAccess(2, k.API)
-}
-
-func (w *writer) apiAccess(depth int, a KubernetesAPI) {
-	w.str(depth, "url", a.URL)
-	w.str(depth, "ca_file", a.CAFile)
-	w.str(depth, "token_file", a.TokenFile)
-	w.str(depth, "client_cert_file", a.ClientCertFile)
-	w.str(depth, "client_key_file", a.ClientKeyFile)
 }

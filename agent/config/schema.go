@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -9,30 +8,39 @@ import (
 	"relevo.dev/relevo/agent/lease"
 )
 
-// setter checks the value n of the key at path and stores it, or records a mistake.
-type setter func(d *decoder, n *yaml.Node, path string)
+// binding ties a key to its place in a [Config], for reading and for writing.
+type binding struct {
+	now any                                         // the present value, for [writer.fields]
+	set func(d *decoder, n *yaml.Node, path string) // checks the value n and stores it, or records a mistake
+}
 
-// field is one key of a section. It has either a value with its setter, or keys of its own.
+// field is one key of a section. It has either a binding, or keys of its own.
 type field struct {
-	key      string
-	set      setter
+	key string
+	binding
 	sub      func() []field // called for each file that has the section
 	off      func()         // called if an optional section is written as false
 	required bool
+	omitted  bool // from [Config.YAML]
 }
 
-func value(key string, set setter) field           { return field{key: key, set: set} }
-func required(key string, set setter) field        { return field{key: key, set: set, required: true} }
+func value(key string, b binding) field            { return field{key: key, binding: b} }
+func required(key string, b binding) field         { return field{key: key, binding: b, required: true} }
 func section(key string, sub func() []field) field { return field{key: key, sub: sub} }
 func requiredSection(key string, sub func() []field) field {
 	return field{key: key, sub: sub, required: true}
 }
 
-func optionalSection(key string, off func(), sub func() []field) field {
-	return field{key: key, sub: sub, off: off}
+// optionalSection is one that a configuration has, declines with false, or lacks.
+func optionalSection(key string, has, declines bool, off func(), sub func() []field) field {
+	f := field{key: key, sub: sub, off: off, omitted: !has && !declines}
+	if !has {
+		f.now = false
+	}
+	return f
 }
 
-// schema lists all keys of relevo.yaml in their order, and stores their values into c.
+// schema lists all keys of relevo.yaml in their order, bound to c. Writing them changes nothing in c.
 func schema(c *Config) []field {
 	return []field{
 		required("cluster", name(&c.Cluster)),
@@ -87,8 +95,10 @@ func schema(c *Config) []field {
 		section("log", func() []field {
 			return []field{value("level", level(&c.Log.Level))}
 		}),
-		optionalSection("candidate", c.declineCandidate, func() []field {
-			c.Candidate = cmp.Or(c.Candidate, candidateDefaults())
+		optionalSection("candidate", c.Candidate != nil, c.noCandidate, c.declineCandidate, func() []field {
+			if c.Candidate == nil {
+				c.Candidate = candidateDefaults()
+			}
 			return candidate(c.Candidate)
 		}),
 	}
@@ -106,17 +116,8 @@ func candidate(c *Candidate) []field {
 				value("data_dir", orEmpty(&cp.DataDir, absPath(&cp.DataDir))),
 				value("units", list(&cp.Units, 32, unit)), // whether it is required depends on the kind, see kinds.go
 				value("standby_units", list(&cp.StandbyUnits, 32, unit)),
-				section("datastore", func() []field {
-					return []field{
-						value("kind", oneOf(&cp.Datastore.Kind, DatastoreKine, DatastoreEtcd)),
-						value("path", absPath(&cp.Datastore.Path)),
-						value("url", orEmpty(&cp.Datastore.URL, apiURL(&cp.Datastore.URL))), // the rest is for etcd
-						value("ca_file", orEmpty(&cp.Datastore.CAFile, absPath(&cp.Datastore.CAFile))),
-						value("client_cert_file", orEmpty(&cp.Datastore.ClientCertFile, absPath(&cp.Datastore.ClientCertFile))),
-						value("client_key_file", orEmpty(&cp.Datastore.ClientKeyFile, absPath(&cp.Datastore.ClientKeyFile))),
-					}
-				}),
-				value("identity", list(&cp.Identity, 256, identityPath)),
+				datastore(&cp.Datastore),
+				value("identity", list(&cp.Identity, 256, validPath)),
 				section("api", func() []field { return controlPlaneAPI(&cp.API) }),
 			}
 		}),
@@ -135,8 +136,10 @@ func candidate(c *Candidate) []field {
 			}
 		}),
 		value("hot_standby", oneOf(&c.HotStandby, HotAuto, HotOn, HotOff)),
-		optionalSection("vip", c.declineVIP, func() []field {
-			c.VIP = cmp.Or(c.VIP, &VIP{})
+		optionalSection("vip", c.VIP != nil, c.noVIP, c.declineVIP, func() []field {
+			if c.VIP == nil {
+				c.VIP = &VIP{}
+			}
 			return []field{
 				required("address", vipAddress(&c.VIP.Address)),
 				value("interface", orEmpty(&c.VIP.Interface, interfaceName(&c.VIP.Interface))),
@@ -146,8 +149,24 @@ func candidate(c *Candidate) []field {
 	}
 }
 
+func datastore(s *Datastore) field {
+	forEtcd := func(key string, p *string, bind func(*string) binding) field {
+		return field{key: key, binding: orEmpty(p, bind(p)), omitted: s.Kind != DatastoreEtcd}
+	}
+	return section("datastore", func() []field {
+		return []field{
+			value("kind", oneOf(&s.Kind, DatastoreKine, DatastoreEtcd)),
+			value("path", absPath(&s.Path)),
+			forEtcd("url", &s.URL, apiURL),
+			forEtcd("ca_file", &s.CAFile, absPath),
+			forEtcd("client_cert_file", &s.ClientCertFile, absPath),
+			forEtcd("client_key_file", &s.ClientKeyFile, absPath),
+		}
+	})
+}
+
 // apiAccess returns the keys of a section that tell how to reach an API server.
-func apiAccess(url setter, ca, token, cert, key *string) []field {
+func apiAccess(url binding, ca, token, cert, key *string) []field {
 	return []field{
 		value("url", url),
 		value("ca_file", orEmpty(ca, absPath(ca))),

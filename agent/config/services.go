@@ -73,20 +73,3 @@ func (d *decoder) cloudy(c *Config) {
 		d.Fail(d.nodes["cloudy.port"], "cloudy.port", "port %d is taken by http.listen: choose another one", p)
 	}
 }
-
-func (w *writer) services(c *Config) {
-	w.raw(0, "services", "")
-	w.str(1, "dir", c.Services.Dir)
-	w.raw(0, "cloudy", "")
-	w.raw(1, "bridge", strconv.FormatBool(c.Cloudy.Bridge))
-	w.list(1, "join", c.Cloudy.Join)
-	w.raw(1, "port", strconv.Itoa(c.Cloudy.Port))
-	w.str(1, "interface", c.Cloudy.Interface)
-	advertise := ""
-	if c.Cloudy.Advertise.IsValid() {
-		advertise = c.Cloudy.Advertise.String()
-	}
-	w.str(1, "advertise", advertise)
-	w.str(1, "micro_cloud", c.Cloudy.MicroCloud)
-	w.str(1, "publish", string(c.Cloudy.Publish))
-}

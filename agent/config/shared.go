@@ -33,7 +33,8 @@ func (c *Candidate) Shared() string {
 		if len(cp.StandbyUnits) > 0 {
 			w.list(2, "standby_units", cp.StandbyUnits)
 		}
-		w.stored(cp)
+		w.fields(2, datastore(&cp.Datastore))
+		w.list(2, "identity", cp.Identity)
 	} else {
 		if cp.Datastore.Path != etcdDataDir {
 			w.raw(2, "datastore", "")

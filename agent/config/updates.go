@@ -93,8 +93,12 @@ func updates(c *Updates) []field {
 	off := func(n *yaml.Node) bool {
 		return n.Kind == yaml.ScalarNode && slices.Contains([]string{"", "off", "never", "false", "no"}, strings.ToLower(n.Value))
 	}
+	renewAt := "off"
+	if c.Renewal.Length > 0 {
+		renewAt = timeOfDayText(c.Renewal.Begin)
+	}
 	return []field{
-		value("window", func(d *decoder, n *yaml.Node, path string) {
+		value("window", binding{c.Window, func(d *decoder, n *yaml.Node, path string) {
 			if c.Window = (Window{}); off(n) {
 				return
 			}
@@ -102,22 +106,12 @@ func updates(c *Updates) []field {
 			if c.Window, err = parseWindow(n.Value); err != nil {
 				d.Fail(n, path, "%v: write it as \"Sun 03:00-05:00\"; %s", err, unsupportedTimes)
 			}
-		}),
-		value("renew_at", func(d *decoder, n *yaml.Node, path string) {
+		}}),
+		value("renew_at", binding{renewAt, func(d *decoder, n *yaml.Node, path string) {
 			if c.Renewal = (Window{}); !off(n) {
 				c.Renewal = daily(0)
-				timeOfDay(&c.Renewal.Begin)(d, n, path)
+				timeOfDay(&c.Renewal.Begin).set(d, n, path)
 			}
-		}),
+		}}),
 	}
-}
-
-func (w *writer) updates(u Updates) {
-	at := "off"
-	if u.Renewal.Length > 0 {
-		at = timeOfDayText(u.Renewal.Begin)
-	}
-	w.raw(0, "updates", "")
-	w.str(1, "window", u.Window.String())
-	w.str(1, "renew_at", at)
 }

@@ -14,26 +14,42 @@ import (
 	"relevo.dev/relevo/agent/util/yamlread"
 )
 
+// parsed reads a text, which parse checks and normalises. want describes it.
+func parsed[T any](p *T, want string, parse func(string) (T, error)) binding {
+	return binding{*p, func(d *decoder, n *yaml.Node, path string) {
+		s, ok := d.Text(n, path, want)
+		if !ok {
+			return
+		}
+		v, err := parse(s)
+		if err != nil {
+			d.Fail(n, path, "%v", err)
+			return
+		}
+		*p = v
+	}}
+}
+
 // orEmpty also accepts "".
-func orEmpty(p *string, set setter) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
+func orEmpty(p *string, b binding) binding {
+	return binding{*p, func(d *decoder, n *yaml.Node, path string) {
 		if n.Kind == yaml.ScalarNode && n.Tag == "!!str" && n.Value == "" {
 			*p = ""
 			return
 		}
-		set(d, n, path)
-	}
+		b.set(d, n, path)
+	}}
 }
 
 // orZero also accepts 0s.
-func orZero(p *time.Duration, set setter) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
+func orZero(p *time.Duration, b binding) binding {
+	return binding{*p, func(d *decoder, n *yaml.Node, path string) {
 		if v, err := plaintext.Duration(n.Value); n.Kind == yaml.ScalarNode && n.Tag == "!!str" && err == nil && v == 0 {
 			*p = 0
 			return
 		}
-		set(d, n, path)
-	}
+		b.set(d, n, path)
+	}}
 }
 
 // checkName checks names of clusters and nodes. They become DNS labels and parts of
@@ -53,74 +69,65 @@ func checkName(s string) error {
 	return nil
 }
 
-func name(p *string) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.Text(n, path, "a name")
-		if !ok {
-			return
-		}
+func name(p *string) binding {
+	return parsed(p, "a name", func(s string) (string, error) {
 		s = strings.ToLower(s) // as DNS does
-		if err := checkName(s); err != nil {
-			d.Fail(n, path, "%v", err)
-			return
-		}
-		*p = s
-	}
+		return s, checkName(s)
+	})
 }
 
-func boolean(p *bool) setter {
-	return func(d *decoder, n *yaml.Node, path string) { d.Boolean(p)(n, path) }
+func boolean(p *bool) binding {
+	return binding{*p, func(d *decoder, n *yaml.Node, path string) { d.Boolean(p)(n, path) }}
 }
 
-func integer(p *int, low, high int) setter {
-	return func(d *decoder, n *yaml.Node, path string) { d.Integer(p, low, high)(n, path) }
+func integer(p *int, low, high int) binding {
+	return binding{*p, func(d *decoder, n *yaml.Node, path string) { d.Integer(p, low, high)(n, path) }}
 }
 
 // integerOr also accepts a word, which stands for a value outside of the range.
-func integerOr(word string, value int, p *int, low, high int) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
+func integerOr(word string, value int, p *int, low, high int) binding {
+	var now any = *p
+	if *p == value {
+		now = word
+	}
+	return binding{now, func(d *decoder, n *yaml.Node, path string) {
 		if strings.EqualFold(strings.TrimSpace(n.Value), word) {
 			*p = value
 			return
 		}
 		d.Integer(p, low, high)(n, path)
-	}
+	}}
 }
 
-func duration(p *time.Duration, low, high time.Duration) setter {
-	return func(d *decoder, n *yaml.Node, path string) { d.Duration(p, low, high)(n, path) }
+func duration(p *time.Duration, low, high time.Duration) binding {
+	return binding{*p, func(d *decoder, n *yaml.Node, path string) { d.Duration(p, low, high)(n, path) }}
 }
 
 // oneOf accepts one of some words, in small or capital letters.
-func oneOf[T ~string](p *T, allowed ...T) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		words := make([]string, len(allowed))
-		for i, a := range allowed {
-			words[i] = string(a)
-		}
-		list := strings.Join(words, ", ")
-		s, ok := d.Text(n, path, "one of "+list)
-		if !ok {
-			return
-		}
+func oneOf[T ~string](p *T, allowed ...T) binding {
+	words := make([]string, len(allowed))
+	for i, a := range allowed {
+		words[i] = string(a)
+	}
+	list := strings.Join(words, ", ")
+	return parsed(p, "one of "+list, func(s string) (T, error) {
 		i := slices.IndexFunc(words, func(w string) bool { return strings.EqualFold(w, strings.TrimSpace(s)) })
 		if i < 0 {
-			d.Fail(n, path, "%s is not known: allowed is %s", yamlread.Quote(s), list)
-			return
+			return "", fmt.Errorf("%s is not known: allowed is %s", yamlread.Quote(s), list)
 		}
-		*p = allowed[i]
-	}
+		return allowed[i], nil
+	})
 }
 
-func level(p *slog.Level) setter {
+func level(p *slog.Level) binding {
 	levels := map[string]slog.Level{"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError}
-	return func(d *decoder, n *yaml.Node, path string) {
+	return binding{strings.ToLower(p.String()), func(d *decoder, n *yaml.Node, path string) {
 		var s string
-		oneOf(&s, "debug", "info", "warn", "error")(d, n, path)
+		oneOf(&s, "debug", "info", "warn", "error").set(d, n, path)
 		if l, ok := levels[s]; ok {
 			*p = l
 		}
-	}
+	}}
 }
 
 // checkPath accepts absolute paths in their shortest form only, so that paths can be compared.
@@ -142,41 +149,27 @@ func checkPath(s string) error {
 	return nil
 }
 
-func absPath(p *string) setter { return pathOf(p, checkPath) }
+func validPath(s string) (string, error) { return s, checkPath(s) }
 
-func pathOf(p *string, check func(string) error) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
-		s, ok := d.Text(n, path, "an absolute path")
-		if !ok {
-			return
-		}
-		if err := check(s); err != nil {
-			d.Fail(n, path, "%v", err)
-			return
-		}
-		*p = s
-	}
-}
+func absPath(p *string) binding { return parsed(p, "an absolute path", validPath) }
 
 // maxSocket limits the path of the socket. The kernel allows 107 bytes, and the agent appends a
 // few while it creates the socket.
 const maxSocket = 100
 
-func socketPath(p *string) setter {
-	return pathOf(p, func(s string) error {
-		if err := checkPath(s); err != nil {
-			return err
+func socketPath(p *string) binding {
+	return parsed(p, "an absolute path", func(s string) (string, error) {
+		err := checkPath(s)
+		if err == nil && len(s) > maxSocket {
+			err = fmt.Errorf("%s is too long for a unix socket: at most %d bytes are allowed", yamlread.Quote(s), maxSocket)
 		}
-		if len(s) > maxSocket {
-			return fmt.Errorf("%s is too long for a unix socket: at most %d bytes are allowed", yamlread.Quote(s), maxSocket)
-		}
-		return nil
+		return s, err
 	})
 }
 
 // list reads a list of different texts. item checks and normalises each.
-func list(p *[]string, most int, item func(string) (string, error)) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
+func list(p *[]string, most int, item func(string) (string, error)) binding {
+	return binding{*p, func(d *decoder, n *yaml.Node, path string) {
 		if n.Tag == "!!str" && n.Value != "" && !strings.ContainsAny(n.Value, ", ") { // one entry needs no brackets
 			n = &yaml.Node{Kind: yaml.SequenceNode, Content: []*yaml.Node{n}}
 		}
@@ -211,12 +204,12 @@ func list(p *[]string, most int, item func(string) (string, error)) setter {
 			d.nodes[path+"="+s] = c
 		}
 		*p = out
-	}
+	}}
 }
 
 // command reads a program with its arguments. No shell is involved.
-func command(p *[]string) setter {
-	return func(d *decoder, n *yaml.Node, path string) {
+func command(p *[]string) binding {
+	return binding{*p, func(d *decoder, n *yaml.Node, path string) {
 		if n.Kind != yaml.SequenceNode || len(n.Content) > 32 {
 			d.Fail(n, path, "is %s: a list of a program and at most 31 arguments is needed, such as [/usr/local/sbin/switch-off, --confirm]", yamlread.Describe(n))
 			return
@@ -242,10 +235,8 @@ func command(p *[]string) setter {
 			out = append(out, s)
 		}
 		*p = out
-	}
+	}}
 }
-
-func identityPath(s string) (string, error) { return s, checkPath(s) }
 
 // unit accepts names of systemd services. Other units have no processes of their own, which the
 // fence could hold back or kill.
