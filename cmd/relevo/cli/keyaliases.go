@@ -3,7 +3,9 @@ package cli
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
+	"strconv"
 )
 
 // keyAliases lists the JSON keys that other answers call by another name. encode writes the value under both names.
@@ -18,10 +20,14 @@ var keyAliases = []struct{ parent, key, alias string }{
 	{"access", "expires", "until"},
 }
 
-// aliasOf returns the second name of key in an object under the key parent, or "" if it has none.
-func aliasOf(parent, key string) string {
+// aliasOf returns the second name of the key at a place in an answer, or "" if it has none.
+func aliasOf(at jsontext.Pointer) string {
+	object := at.Parent()
+	if _, err := strconv.Atoi(object.LastToken()); err == nil { // It is an element of an array.
+		object = object.Parent()
+	}
 	for _, entry := range keyAliases {
-		if entry.parent == parent && entry.key == key {
+		if entry.parent == object.LastToken() && entry.key == at.LastToken() {
 			return entry.alias
 		}
 	}
@@ -30,69 +36,25 @@ func aliasOf(parent, key string) string {
 
 // addKeyAliases returns the JSON answer indented, with each key in keyAliases repeated under its alias.
 func addKeyAliases(answer []byte) ([]byte, error) {
-	in := json.NewDecoder(bytes.NewReader(answer))
-	in.UseNumber()
-	var out, indented bytes.Buffer
-	err := copyValue(&out, in, "")
-	if err == nil {
-		err = json.Indent(&indented, out.Bytes(), "", "  ")
+	in := jsontext.NewDecoder(bytes.NewReader(answer), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	var out []byte
+	var copied int64
+	for {
+		if _, err := in.ReadToken(); err != nil {
+			break // This is the end, or Indent reports the error.
+		}
+		container, tokens := in.StackIndex(in.StackDepth())
+		if isKey := container == '{' && tokens%2 == 1; !isKey {
+			continue
+		}
+		if alias := aliasOf(in.StackPointer()); alias != "" {
+			value, _ := in.ReadValue()
+			out = append(out, answer[copied:in.InputOffset()]...)
+			out = fmt.Appendf(out, ",%q:%s", alias, []byte(value))
+			copied = in.InputOffset()
+		}
 	}
+	var indented bytes.Buffer
+	err := json.Indent(&indented, append(out, answer[copied:]...), "", "  ")
 	return indented.Bytes(), err
-}
-
-// copyValue copies the next JSON value from in to out, and adds the aliases of keys. parent is the key under which
-// the value, or the array that contains it, is stored.
-func copyValue(out *bytes.Buffer, in *json.Decoder, parent string) error {
-	token, err := in.Token()
-	if err != nil {
-		return err
-	}
-	opening, nested := token.(json.Delim)
-	if !nested {
-		scalar, err := json.Marshal(token)
-		out.Write(scalar)
-		return err
-	}
-	copyElement := copyField
-	if opening == '[' {
-		copyElement = copyValue
-	}
-	out.WriteString(opening.String())
-	for first := true; in.More(); first = false {
-		if !first {
-			out.WriteByte(',')
-		}
-		if err := copyElement(out, in, parent); err != nil {
-			return err
-		}
-	}
-	closing, err := in.Token()
-	if err == nil {
-		out.WriteString(closing.(json.Delim).String())
-	}
-	return err
-}
-
-// copyField copies the next key and value of the JSON object under the key parent. If the key has an alias, it
-// writes the value again under that name.
-func copyField(out *bytes.Buffer, in *json.Decoder, parent string) error {
-	token, err := in.Token()
-	if err != nil {
-		return err
-	}
-	key := token.(string) // JSON keys are always strings.
-	quoted, err := json.Marshal(key)
-	if err != nil {
-		return err
-	}
-	out.Write(quoted)
-	out.WriteByte(':')
-	valueStart := out.Len()
-	if err := copyValue(out, in, key); err != nil {
-		return err
-	}
-	if alias := aliasOf(parent, key); alias != "" {
-		fmt.Fprintf(out, ",%q:%s", alias, bytes.Clone(out.Bytes()[valueStart:]))
-	}
-	return nil
 }

@@ -1,10 +1,9 @@
 package cli
 
 import (
-	"context"
+	"bytes"
 	"io"
 	"log/slog"
-	"sync"
 
 	"relevo.dev/relevo/systemd"
 )
@@ -15,57 +14,29 @@ func NewLogger(w io.Writer, level slog.Leveler, journal bool) *slog.Logger {
 	if !journal {
 		return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: level}))
 	}
-	out := &prefixWriter{w: w}
-	inner := slog.NewTextHandler(out, &slog.HandlerOptions{Level: level, ReplaceAttr: dropTimeAndLevel})
-	return slog.New(&journalHandler{inner: inner, out: out})
+	return slog.New(slog.NewTextHandler(journalWriter{w}, &slog.HandlerOptions{Level: level, ReplaceAttr: dropTime}))
 }
 
-// dropTimeAndLevel is a [slog.HandlerOptions.ReplaceAttr] that removes the attributes which journald records itself.
-func dropTimeAndLevel(groups []string, attr slog.Attr) slog.Attr {
-	if len(groups) == 0 && (attr.Key == slog.TimeKey || attr.Key == slog.LevelKey) {
+// dropTime is a [slog.HandlerOptions.ReplaceAttr] that removes the time, so that a line begins with its level.
+func dropTime(groups []string, attr slog.Attr) slog.Attr {
+	if len(groups) == 0 && attr.Key == slog.TimeKey {
 		return slog.Attr{}
 	}
 	return attr
 }
 
-// journalHandler puts the priority before each line of another handler, as systemd expects it
-// (sd-daemon(3)).
-type journalHandler struct {
-	inner slog.Handler
-	out   *prefixWriter
-}
+// journalWriter replaces the level at the start of a line by the priority, as systemd expects it (sd-daemon(3)).
+// The text handler writes whole lines.
+type journalWriter struct{ io.Writer }
 
-func (h *journalHandler) Enabled(ctx context.Context, l slog.Level) bool {
-	return h.inner.Enabled(ctx, l)
-}
-
-func (h *journalHandler) Handle(ctx context.Context, r slog.Record) error {
-	h.out.mu.Lock()
-	defer h.out.mu.Unlock()
-	h.out.prefix = syslogPrefix(r.Level)
-	return h.inner.Handle(ctx, r)
-}
-
-func (h *journalHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &journalHandler{h.inner.WithAttrs(attrs), h.out}
-}
-
-func (h *journalHandler) WithGroup(name string) slog.Handler {
-	return &journalHandler{h.inner.WithGroup(name), h.out}
-}
-
-// prefixWriter writes prefix before each write. The text handler writes whole lines.
-type prefixWriter struct {
-	mu     sync.Mutex
-	w      io.Writer
-	prefix string
-}
-
-func (p *prefixWriter) Write(b []byte) (int, error) {
-	if _, err := p.w.Write(append([]byte(p.prefix), b...)); err != nil {
+func (w journalWriter) Write(line []byte) (int, error) {
+	name, rest, _ := bytes.Cut(bytes.TrimPrefix(line, []byte(slog.LevelKey+"=")), []byte(" "))
+	var level slog.Level
+	_ = level.UnmarshalText(name) // It reads all that the handler writes.
+	if _, err := w.Writer.Write(append([]byte(syslogPrefix(level)), rest...)); err != nil {
 		return 0, err
 	}
-	return len(b), nil
+	return len(line), nil
 }
 
 // syslogPrefix returns the syslog priority of a level: 3 error, 4 warning, 6 information, 7 debug.
