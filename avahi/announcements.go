@@ -155,11 +155,10 @@ func (a *Announcements) Publish(want map[string]Service) {
 
 // keepOffered deletes the entries of byKey whose key is not in offers.
 func keepOffered[V any](byKey map[string]V, offers map[string]offer) {
-	for key := range byKey {
-		if _, ok := offers[key]; !ok {
-			delete(byKey, key)
-		}
-	}
+	maps.DeleteFunc(byKey, func(key string, _ V) bool {
+		_, offered := offers[key]
+		return !offered
+	})
 }
 
 // HandOver declares that another host announces this service from now on. The next Publish withdraws

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -143,10 +144,7 @@ func (l *lookup) reconcile(ctx context.Context) error {
 	if err := l.setTypeBrowser(ctx, all); err != nil {
 		return err
 	}
-	for typ := range l.foundTypes {
-		types = append(types, typ)
-	}
-	types = sortedTypes(types)
+	types = sortedTypes(slices.AppendSeq(types, maps.Keys(l.foundTypes)))
 	isWanted := func(typ string) bool {
 		_, ok := slices.BinarySearch(types, typ)
 		return ok

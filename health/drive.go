@@ -3,6 +3,7 @@ package health
 import (
 	"context"
 	"errors"
+	"maps"
 	"strings"
 	"time"
 )
@@ -90,11 +91,7 @@ func (m *Monitor) collectDrives(_ context.Context, r *Report) error {
 			}
 		}
 	}
-	for name := range m.driveTimes {
-		if m.driveTimes[name].at != now {
-			delete(m.driveTimes, name) // the drive has disappeared
-		}
-	}
+	maps.DeleteFunc(m.driveTimes, func(_ string, t driveTimes) bool { return t.at != now }) // the drive has disappeared
 	return nil
 }
 

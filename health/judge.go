@@ -1,6 +1,7 @@
 package health
 
 import (
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -87,16 +88,8 @@ func (j *Judge) Observe(now time.Duration, r *Report) []Change {
 
 // forgetMissingSubjects drops the tracks and counters of subjects that have disappeared, such as an unplugged disk.
 func (j *Judge) forgetMissingSubjects() {
-	for key, t := range j.tracks {
-		if j.now-t.lastSeen > forgetAfter {
-			delete(j.tracks, key)
-		}
-	}
-	for key, window := range j.counts {
-		if j.now-window.lastSeen > 2*window.span {
-			delete(j.counts, key)
-		}
-	}
+	maps.DeleteFunc(j.tracks, func(_ trackKey, t *track) bool { return j.now-t.lastSeen > forgetAfter })
+	maps.DeleteFunc(j.counts, func(_ countKey, window *counterWindow) bool { return j.now-window.lastSeen > 2*window.span })
 }
 
 // Conditions returns the conditions after the last report, each type once, the most serious

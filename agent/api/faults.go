@@ -1,8 +1,6 @@
 package api
 
-import (
-	"errors"
-)
+import "errors"
 
 // APIFault tells why the API of a master is not known to work. It is zero if the API works, or was not asked yet.
 type APIFault struct {
@@ -54,8 +52,7 @@ const (
 
 // FailureOf returns the kind of an error.
 func FailureOf(err error) FailureCode {
-	var e codedError
-	if errors.As(err, &e) && e.code != "" {
+	if e, ok := errors.AsType[codedError](err); ok && e.code != "" {
 		return e.code
 	}
 	var remote interface{ FailureCode() string } // the refusal of another agent

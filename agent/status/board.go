@@ -6,6 +6,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/controlplane/detect"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // checkBoardEvery is long, since the board changes at a reboot or when somebody works on it.
@@ -18,8 +19,6 @@ func (r *Reporter) checkBoard(ctx context.Context) {
 		return
 	}
 	c := r.cluster.Config
-	t := time.NewTicker(checkBoardEvery)
-	defer t.Stop()
 	for {
 		var wrong []api.Finding
 		for _, f := range detect.Board("/", c.Candidate != nil) {
@@ -28,10 +27,8 @@ func (r *Reporter) checkBoard(ctx context.Context) {
 			}
 		}
 		r.boardFindings.Store(&wrong)
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, checkBoardEvery) {
 			return
-		case <-t.C:
 		}
 	}
 }

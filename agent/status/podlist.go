@@ -1,6 +1,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -75,10 +76,7 @@ func placePods(pods []kube.Pod, nodes []kube.Node, members []gossip.Member) (out
 		hosts[n.Name] = in.memberOf(n)
 	}
 	for _, p := range pods {
-		host := hosts[p.Spec.NodeName]
-		if host == "" {
-			host = p.Spec.NodeName
-		}
+		host := cmp.Or(hosts[p.Spec.NodeName], p.Spec.NodeName)
 		switch {
 		case host == "":
 		case len(out.Pods) == maxPods:

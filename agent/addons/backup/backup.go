@@ -32,6 +32,7 @@ import (
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/host/takeover"
 	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Config holds what a [Keeper] needs.
@@ -233,13 +234,9 @@ func (k *Keeper) whilePhaseLasts(ctx context.Context) (_ context.Context, stop f
 	phase := k.Cluster.Phase()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		t := time.NewTicker(200 * time.Millisecond)
-		defer t.Stop()
 		for k.Cluster.Phase() == phase {
-			select {
-			case <-ctx.Done():
+			if !wait.For(ctx, 200*time.Millisecond) {
 				return
-			case <-t.C:
 			}
 		}
 		cancel(fmt.Errorf("the master changes, and %s is %s now: try again", k.node, k.Cluster.Phase()))

@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"relevo.dev/relevo/agent/api"
@@ -93,22 +94,18 @@ func Collect(ctx context.Context, from Sources) []File {
 
 // readAll reads all sources at once, so that their waits do not add up.
 func (c *collector) readAll(ctx context.Context, sources []source) []File {
-	results := make([]chan File, len(sources))
+	files := make([]File, len(sources))
+	var wg sync.WaitGroup
 	for i, s := range sources {
-		results[i] = make(chan File, 1)
-		go func() {
+		wg.Go(func() {
 			text, err := withLimit(ctx, collectLimit, s.read)
-			file := File{Name: s.name, Text: text}
+			files[i] = File{Name: s.name, Text: text}
 			if err != nil {
-				file.Missing = c.redactor.text(err.Error())
+				files[i].Missing = c.redactor.text(err.Error())
 			}
-			results[i] <- file
-		}()
+		})
 	}
-	var files []File
-	for _, result := range results {
-		files = append(files, <-result)
-	}
+	wg.Wait()
 	return files
 }
 

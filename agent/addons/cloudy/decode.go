@@ -134,9 +134,7 @@ func toEntry(values map[string]json.RawMessage) (Entry, bool) {
 		TXT:        splitTXT(sanitize.Cut(jsonText(values["t"]), maxTXT)),
 		Origin:     OriginCloudy,
 	}
-	if e.Name == "" {
-		e.Name = sanitize.Cut(e.Host, maxName)
-	}
+	e.Name = cmp.Or(e.Name, sanitize.Cut(e.Host, maxName))
 	if description != e.Name {
 		e.Description = description
 	}

@@ -1,17 +1,15 @@
 package cloudy
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/base64"
-	"encoding/json"
 	"fmt"
 	"net/netip"
 	"slices"
-	"sort"
 	"strconv"
 
 	"relevo.dev/relevo/agent/addons/cloudy/bz2"
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // MaxTag is the longest possible tag if there is no other: Serf allows 512 bytes for all tags,
@@ -60,9 +58,7 @@ type service struct {
 func Encode(entries []Entry, here Here, limit int) (tag string, left []Left) {
 	limit = cmp.Or(limit, MaxTag)
 	entries = slices.Clone(entries)
-	sort.Slice(entries, func(i, j int) bool {
-		return cmp.Or(entries[i].Since.Compare(entries[j].Since), compareEntries(entries[i], entries[j])) < 0
-	})
+	slices.SortFunc(entries, func(a, b Entry) int { return cmp.Or(a.Since.Compare(b.Since), compareEntries(a, b)) })
 	var all []encodedEntry
 	seen := map[service]bool{}
 	for _, e := range entries {
@@ -176,20 +172,9 @@ func compressTag(list []encodedEntry) string {
 	for i, o := range list {
 		services[i] = o.service
 	}
-	sort.Slice(services, func(i, j int) bool {
-		a, b := &services[i], &services[j]
-		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Description, b.Description), cmp.Compare(a.Addr, b.Addr), cmp.Compare(a.Port, b.Port)) < 0
+	slices.SortFunc(services, func(a, b service) int {
+		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Description, b.Description), cmp.Compare(a.Addr, b.Addr), cmp.Compare(a.Port, b.Port))
 	})
-	return base64.StdEncoding.EncodeToString(bz2.Compress(marshal(services)))
-}
-
-// marshal returns JSON as jq -c writes it.
-func marshal(v any) []byte {
-	var b bytes.Buffer
-	enc := json.NewEncoder(&b)
-	enc.SetEscapeHTML(false)
-	if err := enc.Encode(v); err != nil {
-		panic(err) // impossible: v has only texts
-	}
-	return bytes.TrimSuffix(b.Bytes(), []byte("\n"))
+	text, _ := sanitize.JSON(services) // As jq -c writes it. Texts always encode.
+	return base64.StdEncoding.EncodeToString(bz2.Compress(text))
 }

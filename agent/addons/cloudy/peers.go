@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"sort"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -101,12 +100,7 @@ func (b *Bridge) updateMembers(what serf.EventType, members []serf.Member) {
 }
 
 func (b *Bridge) decodeLoop(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-b.newList:
-		}
+	for wait.On(ctx, b.newList) {
 		for more := true; more && ctx.Err() == nil; {
 			more = b.decodeRound()
 			wait.For(ctx, readPause)
@@ -157,7 +151,7 @@ func withOrigin(entries, before []Entry, node string, now time.Time) []Entry {
 			}
 		}
 	}
-	sort.Slice(entries, func(i, j int) bool { return compareEntries(entries[i], entries[j]) < 0 })
+	slices.SortFunc(entries, compareEntries)
 	return entries
 }
 

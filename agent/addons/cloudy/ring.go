@@ -5,14 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"log"
 	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/netip"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -72,7 +69,8 @@ func (b *Bridge) serfConfig(events chan<- serf.Event) (*serf.Config, error) {
 		ml.AdvertiseAddr = "" // memberlist then chooses a private address
 	}
 	ml.TCPTimeout = 5 * time.Second // limits how long leaving takes; the profile has 30 s
-	ml.Logger = log.New(serfLog{b.log}, "", 0)
+	// Serf's messages are mostly about other people's boards that come and go.
+	ml.Logger = slog.NewLogLogger(b.log.With("from", "Cloudy's ring").Handler(), slog.LevelDebug)
 	ml.Alive = admission{b}
 	open := b.cfg.Transport
 	if open == nil {
@@ -172,10 +170,8 @@ func (b *Bridge) gossipList(ctx context.Context, s *serf.Serf, written string) {
 			b.log.Info("list of services for Cloudy written", "bytes", len(tag))
 			wait.For(ctx, writePause)
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.On(ctx, b.newTag) {
 			return
-		case <-b.newTag:
 		}
 	}
 }
@@ -242,15 +238,4 @@ func (b *Bridge) handleEvents(events <-chan serf.Event, end <-chan struct{}) {
 			return
 		}
 	}
-}
-
-// serfLog writes Serf's messages at debug level: they are mostly about other people's boards
-// that come and go.
-type serfLog struct{ to *slog.Logger }
-
-var _ io.Writer = serfLog{}
-
-func (c serfLog) Write(p []byte) (int, error) {
-	c.to.Debug(strings.TrimSpace(string(p)), "from", "Cloudy's ring")
-	return len(p), nil
 }

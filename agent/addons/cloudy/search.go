@@ -5,8 +5,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sort"
 	"strings"
+
+	"relevo.dev/relevo/agent/util/sanitize"
 )
 
 // searchResult is a service as Cloudy's page reads it.
@@ -42,7 +43,8 @@ func (s *Standin) search(ctx context.Context, args []string) error {
 					out = append(out, searchResult{safeForCloudy(cmp.Or(f.entry.Node, s.Node), maxText), f.service})
 				}
 			}
-			fmt.Fprintf(s.Stdout, "%s\n", marshal(out))
+			text, _ := sanitize.JSON(out) // Texts always encode.
+			fmt.Fprintf(s.Stdout, "%s\n", text)
 		default:
 			if err == nil {
 				err = fmt.Errorf("search: there is no %.20q here, only serf and avahi", b)
@@ -55,10 +57,8 @@ func (s *Standin) search(ctx context.Context, args []string) error {
 // filterEntries returns the services of a type and a host; "" and "." match all. The host may be given
 // with or without its domain.
 func filterEntries(entries []Entry, here Here, kind, host string) []encodedEntry {
-	entries = slices.Clone(entries)
-	sort.Slice(entries, func(i, j int) bool { return compareEntries(entries[i], entries[j]) < 0 })
 	var list []encodedEntry
-	for _, e := range entries {
+	for _, e := range slices.SortedFunc(slices.Values(entries), compareEntries) {
 		s := toService(e, here)
 		name, _, _ := strings.Cut(s.Host, ".")
 		if s.Type == "" || kind != "" && kind != "." && !strings.EqualFold(bareType(kind), s.Type) ||

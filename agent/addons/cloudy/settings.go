@@ -1,6 +1,7 @@
 package cloudy
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"os"
@@ -75,12 +76,8 @@ func ReadSettings(root string, getenv func(string) string) Settings {
 func (r *confReader) settings() Settings {
 	s := Settings{Cloud: shellSafe(r.vars["CLOUD_NAME"]), MicroCloud: shellSafe(r.vars["DEVICE_NAME"]), Device: r.interfaceName("PUBLIC_DEVICE")}
 	s.Chosen = s.Device != ""
-	if !s.Chosen {
-		s.Device = defaultDevice
-	}
-	if s.Cloud == "" {
-		s.Cloud = defaultCloud
-	}
+	s.Device = cmp.Or(s.Device, defaultDevice)
+	s.Cloud = cmp.Or(s.Cloud, defaultCloud)
 	if ip := r.vars["PUBLIC_IP"]; ip != "" {
 		// PHP and shell put this into command lines, so it must be an address or empty.
 		if a, err := netip.ParseAddr(ip); err == nil && a.Is4() {

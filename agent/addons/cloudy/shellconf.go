@@ -47,12 +47,10 @@ func shellWord(line string) (word, rest string, err error) {
 	for i := 0; i < len(line); i++ {
 		c := line[i]
 		switch {
+		case quote != 0 && c == quote:
+			quote = 0
 		case quote == '\'':
-			if c == quote {
-				quote = 0
-			} else {
-				b.WriteByte(c)
-			}
+			b.WriteByte(c)
 		case c == '\\':
 			if i++; i == len(line) {
 				return "", "", errors.New("continued lines are not read")
@@ -64,11 +62,7 @@ func shellWord(line string) (word, rest string, err error) {
 		case c == '$' || c == '`':
 			return "", "", errors.New("variables and commands are not read")
 		case quote == '"':
-			if c == quote {
-				quote = 0
-			} else {
-				b.WriteByte(c)
-			}
+			b.WriteByte(c)
 		case c == '\'' || c == '"':
 			quote = c
 		case strings.IndexByte(" \t\r;", c) >= 0:

@@ -3,6 +3,7 @@ package notify
 import (
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"net/netip"
 	"net/url"
@@ -69,11 +70,7 @@ func (m *Manager) prepareForFence() {
 func (d *dialer) cacheAddresses(hosts []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for host := range d.names {
-		if !slices.Contains(hosts, host) {
-			delete(d.names, host)
-		}
-	}
+	maps.DeleteFunc(d.names, func(host string, _ *rememberedName) bool { return !slices.Contains(hosts, host) })
 	for _, host := range hosts {
 		if d.names[host] == nil {
 			d.names[host] = new(rememberedName)

@@ -8,7 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"time"
+
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Site is a running page as a browser sees it.
@@ -31,10 +32,7 @@ func Visit(ctx context.Context, listens netip.AddrPort, hosts []string) (Site, e
 	d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} // nothing is sent, and it does not leave the board
 	c, err := d.DialContext(ctx, "tcp", listens.String())
 	if err != nil {
-		select {
-		case <-ctx.Done():
-		case <-time.After(askAfter): // then the page asks its agent again
-		}
+		wait.For(ctx, askAfter) // then the page asks its agent again
 		if c, err = d.DialContext(ctx, "tcp", listens.String()); err != nil {
 			return Site{}, err
 		}

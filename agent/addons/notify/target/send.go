@@ -38,8 +38,7 @@ func (f *safeError) Error() string { return f.reason }
 
 // Explain returns an error of [Client.Send] with what the server said. Only admins may see that.
 func Explain(err error) string {
-	var f *safeError
-	if errors.As(err, &f) && f.detail != "" {
+	if f, ok := errors.AsType[*safeError](err); ok && f.detail != "" {
 		return f.reason + ": " + strings.TrimSpace(sanitize.Line(f.detail, 200))
 	}
 	return err.Error()

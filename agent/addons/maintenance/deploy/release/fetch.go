@@ -49,13 +49,7 @@ const (
 	maxTries   = 5 // in a row without a new byte
 )
 
-type permanentError struct{ error }
-
-func (f permanentError) Unwrap() error { return f.error }
-
-func isPermanent(err error) bool {
-	return errors.As(err, new(permanentError)) || errors.Is(err, fs.ErrNotExist)
-}
+func isPermanent(err error) bool { return wait.IsPermanent(err) || errors.Is(err, fs.ErrNotExist) }
 
 // retry repeats try while it gets further, and a few times when it does not.
 func retry(ctx context.Context, try func() (further bool, err error)) error {
@@ -152,9 +146,9 @@ func Fetch(ctx context.Context, src Source, arch Arch, dir string, p Progress) e
 func permanentWriteError(dir string, err error) error {
 	// The bare cause lacks the names of temporary files, and is never taken for a file that the source lacks.
 	if cause, ok := errors.AsType[syscall.Errno](err); ok {
-		return permanentError{fmt.Errorf("write to %s: %v: make room there, or check that disk", dir, cause)}
+		return wait.Permanent(fmt.Errorf("write to %s: %v: make room there, or check that disk", dir, cause))
 	}
-	return permanentError{err}
+	return wait.Permanent(err)
 }
 
 // hasSum reports whether a file is there with a sum.
@@ -249,10 +243,10 @@ func resumeDownload(ctx context.Context, src Source, name, part string, p Progre
 
 func checkRoom(dir string, size, there int64) error {
 	if size > maxFile {
-		return permanentError{fmt.Errorf("it has more than %d GiB, which no file of k3s has", maxFile>>30)}
+		return wait.Permanent(fmt.Errorf("it has more than %d GiB, which no file of k3s has", maxFile>>30))
 	}
 	if free := Free(dir); free-(size-there) < reserve {
-		return permanentError{fmt.Errorf("%s has %d MB free, and %d are needed: make room there", dir, free/1e6, (size-there+reserve)/1e6+1)}
+		return wait.Permanent(fmt.Errorf("%s has %d MB free, and %d are needed: make room there", dir, free/1e6, (size-there+reserve)/1e6+1))
 	}
 	return nil
 }

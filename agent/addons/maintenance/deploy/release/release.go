@@ -4,6 +4,7 @@ package release
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"os"
@@ -67,10 +68,7 @@ func Version(text string) string {
 	if m == nil {
 		return ""
 	}
-	if m[2] == "" {
-		m[2] = "k3s1"
-	}
-	return "v" + m[1] + "+" + m[2]
+	return "v" + m[1] + "+" + cmp.Or(m[2], "k3s1")
 }
 
 // IsVersion reports whether a text is a version as k3s writes it. Such a text is safe in a path.

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/net/http/httpproxy"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // Where k3s's installer looks.
@@ -71,7 +72,7 @@ func redacted(address string) string {
 func (w webSource) get(ctx context.Context, address string, offset int64, follow func(*http.Request) bool) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
-		return nil, permanentError{errors.Unwrap(err)}
+		return nil, wait.Permanent(errors.Unwrap(err))
 	}
 	if offset > 0 {
 		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
@@ -79,9 +80,9 @@ func (w webSource) get(ctx context.Context, address string, offset int64, follow
 	client := http.Client{Transport: w.transport, CheckRedirect: func(next *http.Request, before []*http.Request) error {
 		switch {
 		case before[len(before)-1].URL.Scheme == "https" && next.URL.Scheme != "https": // nobody signs the sums
-			return permanentError{fmt.Errorf("it redirects to %s without TLS, where anybody could change the files", next.URL.Host)}
+			return wait.Permanent(fmt.Errorf("it redirects to %s without TLS, where anybody could change the files", next.URL.Host))
 		case len(before) > 10:
-			return permanentError{errors.New("it redirects in a circle")}
+			return wait.Permanent(errors.New("it redirects in a circle"))
 		case !follow(next):
 			return http.ErrUseLastResponse
 		}
@@ -130,7 +131,7 @@ func (w webSource) Open(ctx context.Context, name string, offset int64) (File, e
 	case code == http.StatusNotFound:
 		err = fs.ErrNotExist
 	case code < 500 && code != http.StatusTooManyRequests:
-		err = permanentError{err}
+		err = wait.Permanent(err)
 	}
 	return File{}, err
 }
@@ -144,7 +145,7 @@ func (f Folder) String() string { return string(f) }
 func (f Folder) Open(_ context.Context, name string, offset int64) (File, error) {
 	entries, err := os.ReadDir(string(f))
 	if err != nil {
-		return File{}, permanentError{err}
+		return File{}, wait.Permanent(err)
 	}
 	i := slices.IndexFunc(entries, func(e fs.DirEntry) bool { return strings.EqualFold(e.Name(), name) })
 	if i < 0 {
@@ -153,11 +154,11 @@ func (f Folder) Open(_ context.Context, name string, offset int64) (File, error)
 	path := filepath.Join(string(f), entries[i].Name())
 	info, err := os.Stat(path)
 	if err != nil || !info.Mode().IsRegular() {
-		return File{}, permanentError{cmp.Or(err, fs.ErrNotExist)}
+		return File{}, wait.Permanent(cmp.Or(err, fs.ErrNotExist))
 	}
 	file, err := os.Open(path)
 	if err != nil {
-		return File{}, permanentError{err}
+		return File{}, wait.Permanent(err)
 	}
 	if offset > info.Size() {
 		offset = 0
