@@ -11,5 +11,6 @@ const (
 	offRepair      = false // the rows that such a release has left below the mark are not deleted
 	offFloor       = false // the jump of a restored backup ignores Notes.Floor
 	offRewrite     = false // a flush that follows a failed one counts without the WAL having been written again
+	offCopyFlush   = false // a replica's commit stays in the page cache
 	offRange       = false // a scan of the table is not compared with an index
 )

@@ -2,7 +2,7 @@
 
 package kine
 
-var offCompactMark, offCutJump, offFloor, offRange, offCompaction, offRepair, offRewrite bool
+var offCompactMark, offCutJump, offFloor, offRange, offCompaction, offRepair, offRewrite, offCopyFlush bool
 
 // SwitchOff switches the named protection off, and all others on. "" switches all on.
 func SwitchOff(what string) {
@@ -10,6 +10,7 @@ func SwitchOff(what string) {
 	offCutJump = what == "jump after a power cut"
 	offFloor = what == "floor"
 	offRewrite = what == "rewrite"
+	offCopyFlush = what == "flush of the replica"
 	offRange = what == "range"
 	offCompaction = what == "compaction and repair"
 	offRepair = offCompaction || what == "repair"

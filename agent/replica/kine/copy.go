@@ -410,7 +410,7 @@ func (c *Copy) Commit(ctx context.Context) error {
 		return nil
 	}
 	err := c.takeTx().Commit()
-	if err == nil {
+	if err == nil && !offCopyFlush {
 		err = c.flusher.Flush(ctx)
 	}
 	if err != nil {

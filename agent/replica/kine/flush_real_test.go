@@ -3,6 +3,8 @@
 package kine
 
 import (
+	"cmp"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,6 +12,7 @@ import (
 	"testing"
 
 	"relevo.dev/relevo/agent/replica/kine/kinetest"
+	"relevo.dev/relevo/agent/replica/revlog"
 )
 
 // flakyCard is ext4 on a loop device whose image is on a tmpfs. While that is full, writes to new blocks fail, and the
@@ -77,6 +80,44 @@ func TestFailedFlush(t *testing.T) {
 			head, err := Head(t.Context(), filepath.Join(card.dir, "after", "state.db"))
 			if lost := head < last; err != nil || lost != (c.off != "") {
 				t.Errorf("revision %d was flushed, and the disk has %d (%v)", last, head, err)
+			}
+		})
+	}
+}
+
+// TestCommitOfReplicaSurvivesPowerCut cuts the power right after a commit. Without the flush, which is the control, that
+// commit is lost.
+func TestCommitOfReplicaSurvivesPowerCut(t *testing.T) {
+	for _, off := range []string{"", "flush of the replica"} {
+		t.Run("without "+cmp.Or(off, "nothing"), func(t *testing.T) {
+			SwitchOff(off)
+			defer SwitchOff("")
+			card, ctx := newFlakyCard(t), t.Context()
+			w := kinetest.New(t, filepath.Join(card.dir, "card", "replica.db"), false)
+			w.Put("/registry/first", "1")
+			w.DB.Close()
+			replica, err := OpenCopy(ctx, w.Path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer replica.Close(ctx)
+			commit := func(term uint64) {
+				if err := errors.Join(replica.SetNotes(ctx, revlog.Notes{Term: term, Complete: true}), replica.Commit(ctx)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			commit(1)
+			card.run("sync -f card")
+			commit(2)
+
+			card.run("cp memory/image cut; mount -o loop cut after")
+			after, err := OpenCopy(ctx, filepath.Join(card.dir, "after", "replica.db"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer after.Close(ctx)
+			if term := after.Notes().Term; (term != 2) != (off != "") {
+				t.Errorf("term 2 was committed, and the disk has %d", term)
 			}
 		})
 	}
