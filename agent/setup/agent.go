@@ -9,6 +9,7 @@ import (
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/util/program"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/systemd"
 )
 
@@ -26,8 +27,6 @@ func (a Agent) order(ctx context.Context, o api.Order) (api.Done, error) {
 // settled returns the status as soon as there is a quorum and, if this host can be the master, a
 // working API. When ctx ends it returns the last status.
 func settled(ctx context.Context, c *api.Client) (api.Status, error) {
-	t := time.NewTicker(300 * time.Millisecond)
-	defer t.Stop()
 	var last api.Status
 	lastErr := errors.New("it has not started yet")
 	for {
@@ -40,10 +39,8 @@ func settled(ctx context.Context, c *api.Client) (api.Status, error) {
 		} else if lastErr != nil && ctx.Err() == nil {
 			lastErr = err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, 300*time.Millisecond) {
 			return last, lastErr
-		case <-t.C:
 		}
 	}
 }

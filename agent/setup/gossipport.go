@@ -61,7 +61,8 @@ func (p *target) adoptPort(out io.Writer) {
 	if p.existing == nil || p.port == 0 || p.port == p.existing.Gossip.Port {
 		return
 	}
-	if err := addGossipPort(p.Config, p.port); err != nil {
+	err := durable.Edit(p.Config, func(text []byte) ([]byte, error) { return textWithGossipPort(text, p.Config, p.port) })
+	if err != nil {
 		fmt.Fprintf(out, "The cluster's gossip port is %d, and this host keeps %d, since %s was not changed: %s. To use the same, write `port: %[1]d` under `gossip:` there, then run `sudo systemctl restart relevo`.\n\n",
 			p.port, p.existing.Gossip.Port, p.Config, sanitize.Printable(err.Error()))
 		return
@@ -69,21 +70,23 @@ func (p *target) adoptPort(out io.Writer) {
 	p.portAdded = true
 }
 
-// addGossipPort adds the key to a configuration file, and leaves the other lines as they are.
-func addGossipPort(path string, port int) error {
-	return durable.Edit(path, func(was []byte) ([]byte, error) { return textWithGossipPort(was, path, port) })
+func textWithGossipPort(text []byte, path string, port int) ([]byte, error) {
+	lines := fmt.Sprintf("# The cluster's port for gossip, tcp and udp.\ngossip:\n  port: %d\n", port)
+	return textWithKey(text, path, "gossip.port", lines, errors.New("it names a port of its own"))
 }
 
-func textWithGossipPort(text []byte, path string, port int) ([]byte, error) {
+// textWithKey adds the lines for a key to a configuration, and leaves the other lines as they are. It returns errIsSet
+// if the text has the key.
+func textWithKey(text []byte, path, key, lines string, errIsSet error) ([]byte, error) {
 	text = config.Editable(text)
-	if yamledit.Has(text, "gossip", "port") {
-		return nil, errors.New("it names a port of its own")
+	if yamledit.Has(text, strings.Split(key, ".")...) {
+		return nil, errIsSet
 	}
-	text, err := yamledit.Merge(text, fmt.Sprintf("# The cluster's port for gossip, tcp and udp.\ngossip:\n  port: %d\n", port))
+	text, err := yamledit.Merge(text, lines)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := config.ParseEdited(text, path, "gossip.port"); err != nil {
+	if _, err := config.ParseEdited(text, path, key); err != nil {
 		return nil, err
 	}
 	return text, nil

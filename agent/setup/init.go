@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -29,16 +28,15 @@ import (
 // replace.
 type Init struct {
 	Paths
-	Cluster, Node, Vip     string
-	VoteOnly, Yes, NoStart bool
-	Another                bool // create a cluster even if there is one on this network
-	Force                  bool // restore a backup even if a check of this host fails
+	Dialogue
+	Cluster, Node, Vip string
+	VoteOnly, NoStart  bool
+	Another            bool // create a cluster even if there is one on this network
+	Force              bool // restore a backup even if a check of this host fails
 
 	// NoToken leaves out the first token, which would end up in a script's log.
 	NoToken bool
 
-	In      *bufio.Reader // nil = there is no terminal to ask on
-	Out     io.Writer
 	backend string          // mDNS backend for the search; "" = no search
 	near    []api.Neighbour // clusters that were found on this network
 	race    race
@@ -69,13 +67,6 @@ func NewInit() Init {
 // End withdraws the announcement that a cluster is being created here.
 func (f *Init) End() { f.race.End() }
 
-// Say prints a line.
-func (f *Init) Say(format string, args ...any) { fmt.Fprintf(f.Out, format+"\n", args...) }
-
-func (f *Init) ask(text, proposal string, check func(string) error) (string, error) {
-	return ask(f.In, f.Out, text, proposal, check)
-}
-
 // Run creates the cluster, and starts its agent if it can. Call End when the agent announces the cluster.
 func (f *Init) Run(ctx context.Context) (started bool, err error) {
 	p, err := f.resolve()
@@ -83,7 +74,7 @@ func (f *Init) Run(ctx context.Context) (started bool, err error) {
 		return false, err
 	}
 	f.Config = p.Config
-	f.k3s.in, f.k3s.out, f.k3s.yes = f.In, f.Out, f.Yes
+	f.k3s.Dialogue = f.Dialogue
 	if id, err := peer.Load(p.PKI); err == nil {
 		return false, p.alreadyMember(id)
 	}
@@ -215,8 +206,8 @@ func (f *Init) confirmEmpty(datastore, elsewhere string) error {
 	if f.In == nil {
 		return nil
 	}
-	answer, err := f.ask("Is this control plane new", "no", yesOrNo)
-	if err == nil && !isYes(answer) {
+	isNew, err := f.askYes("Is this control plane new", "no")
+	if err == nil && !isNew {
 		err = errors.New(elsewhere)
 	}
 	return err

@@ -53,7 +53,7 @@ func NewJoin() Join {
 // Run joins with args: the words of a token, the name of a file, or - for stdin. It reports whether it has changed
 // something, which on a member it normally does not.
 func (j Join) Run(ctx context.Context, f Paths, args []string, stdin io.Reader) (changed bool, err error) {
-	j.k3s.in, j.k3s.yes = j.In, j.Yes
+	j.k3s.Dialogue = j.Dialogue
 	p, err := f.resolve()
 	if err != nil {
 		return false, err
@@ -168,7 +168,7 @@ func (j Join) byToken(ctx context.Context, out io.Writer, p *target, t peer.Toke
 			p.lacks = j.lacks(ctx, in.Candidacy.Units)
 		}
 	}
-	j.k3s.out = out
+	j.k3s.Out = out
 	if p.told != nil {
 		j.k3s.master = p.told.K3s
 	}

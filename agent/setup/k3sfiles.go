@@ -1,10 +1,8 @@
 package setup
 
 import (
-	"bufio"
 	"context"
 	"fmt"
-	"io"
 	"net/netip"
 
 	"relevo.dev/relevo/agent/controlplane/detect"
@@ -17,11 +15,9 @@ import (
 // settings that only the server knows get a file of their own. `init` and `join` propose the
 // changes, and write them when the host is a member.
 type k3sFiles struct {
+	Dialogue
 	root   string // "/"; tests use another
 	reload func(ctx context.Context) error
-	in     *bufio.Reader // nil = there is no terminal to ask on
-	yes    bool          // write without asking
-	out    io.Writer
 	master map[string][]string // the settings of the master's k3s, for a host that joins
 
 	plan k3s.Plan // the accepted changes
@@ -40,8 +36,6 @@ func newK3sFiles() k3sFiles {
 	}}
 }
 
-func (k *k3sFiles) say(format string, args ...any) { fmt.Fprintf(k.out, format+"\n", args...) }
-
 // propose shows the changes that k3s needs for the virtual IP, and asks whether to write them.
 // vip is invalid if the host has none.
 func (k *k3sFiles) propose(found detect.Found, vip netip.Addr, survey func(string) (detect.Network, error)) error {
@@ -58,9 +52,9 @@ func (k *k3sFiles) propose(found detect.Found, vip netip.Addr, survey func(strin
 	}
 	plan, err := k3s.Separate(k.root, k.unit, found.Server, wishes...)
 	if err != nil {
-		k.say("k3s's files are not changed: %s.", sanitize.Printable(err.Error()))
+		k.Say("k3s's files are not changed: %s.", sanitize.Printable(err.Error()))
 		if vip.IsValid() && found.Server != nil {
-			k.say("  By hand, %s,\n  and do the same with `advertise-address: %s`.", k3s.AdviseServer(found.Server, "tls-san: ["+vip.String()+"]"), vip)
+			k.Say("  By hand, %s,\n  and do the same with `advertise-address: %s`.", k3s.AdviseServer(found.Server, "tls-san: ["+vip.String()+"]"), vip)
 		}
 		return nil
 	}
@@ -68,27 +62,27 @@ func (k *k3sFiles) propose(found detect.Found, vip netip.Addr, survey func(strin
 		return nil
 	}
 	if len(plan.Moved) > 0 {
-		k.say("`k3s agent` exits on settings that only the server knows. These move into a file that only the server reads:")
+		k.Say("`k3s agent` exits on settings that only the server knows. These move into a file that only the server reads:")
 		for _, m := range plan.Moved {
-			k.say("  %s", sanitize.Printable(m))
+			k.Say("  %s", sanitize.Printable(m))
 		}
 	}
 	if len(plan.Added) > 0 {
-		k.say("New settings of k3s:")
+		k.Say("New settings of k3s:")
 		for _, a := range plan.Added {
-			k.say("  %s", sanitize.Printable(a))
+			k.Say("  %s", sanitize.Printable(a))
 		}
 	}
-	k.say("Files to write:")
+	k.Say("Files to write:")
 	for _, path := range plan.Paths() {
-		k.say("  %s", path)
+		k.Say("  %s", path)
 	}
-	if !k.yes && k.in == nil {
-		k.say("k3s's files are not changed, since there is no terminal to ask on and --yes was not given: docs/k3s.md describes the changes by hand.")
+	if !k.Yes && k.In == nil {
+		k.Say("k3s's files are not changed, since there is no terminal to ask on and --yes was not given: docs/k3s.md describes the changes by hand.")
 		return nil
 	}
-	reply, err := ask(k.in, k.out, "Write these files, and keep copies of the old ones", "yes", yesOrNo)
-	if err == nil && isYes(reply) {
+	agreed, err := k.askYes("Write these files, and keep copies of the old ones", "yes")
+	if agreed {
 		k.plan = plan
 	}
 	return err
@@ -115,7 +109,7 @@ func (k *k3sFiles) wishes(found detect.Found, vip netip.Addr, survey func(string
 		}
 	}
 	if !isFixed {
-		k.say("k3s may use the virtual IP, %s, as this host's own address. To prevent that, reserve %s for this\nhost in the router, and write `node-ip: %[2]s` into %s.", vip, n.Own.Addr(), k3s.ConfigFile)
+		k.Say("k3s may use the virtual IP, %s, as this host's own address. To prevent that, reserve %s for this\nhost in the router, and write `node-ip: %[2]s` into %s.", vip, n.Own.Addr(), k3s.ConfigFile)
 		return out, nil
 	}
 	return append(out, k3s.FlagValue{Flag: "node-ip", Value: n.Own.Addr().String()}), nil
@@ -124,8 +118,7 @@ func (k *k3sFiles) wishes(found detect.Found, vip netip.Addr, survey func(string
 // reserved asks whether the DHCP server always gives this host the same address. If the address
 // changed, k3s would not start with the old one as node-ip.
 func (k *k3sFiles) reserved(own netip.Addr) (bool, error) {
-	reply, err := ask(k.in, k.out, fmt.Sprintf("Does the router always give %s to this host", own), "no", yesOrNo)
-	return isYes(reply), err
+	return k.askYes(fmt.Sprintf("Does the router always give %s to this host", own), "no")
 }
 
 // carryOut writes the accepted changes. It does not restart k3s.
@@ -145,7 +138,7 @@ func (k *k3sFiles) carryOut(ctx context.Context) error {
 		}
 	}
 	if _, nodes := k.plan.Files[k3s.ConfigFile]; k.runs == k.unit || nodes {
-		k.say("k3s uses the new settings after a restart. At a quiet moment, run:\n  sudo systemctl restart %s", k.runs)
+		k.Say("k3s uses the new settings after a restart. At a quiet moment, run:\n  sudo systemctl restart %s", k.runs)
 	}
 	return nil
 }
@@ -155,7 +148,7 @@ func (k *k3sFiles) write(plan k3s.Plan) error {
 	kept, err := plan.Write(k.root)
 	for _, path := range plan.Paths() {
 		if kept[path] != "" {
-			k.say("The old %s was saved as %s.", path, kept[path])
+			k.Say("The old %s was saved as %s.", path, kept[path])
 		}
 	}
 	return err

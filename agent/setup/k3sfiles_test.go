@@ -80,9 +80,9 @@ func TestK3sFiles(t *testing.T) {
 			root, found := k3sBoard(t, c.config)
 			reloaded := 0
 			var out bytes.Buffer
-			k := k3sFiles{root: root, yes: c.yes, out: &out, reload: func(context.Context) error { reloaded++; return nil }}
+			k := k3sFiles{root: root, Yes: c.yes, Out: &out, reload: func(context.Context) error { reloaded++; return nil }}
 			if c.answer != "" {
-				k.in = bufio.NewReader(strings.NewReader(c.answer))
+				k.In = bufio.NewReader(strings.NewReader(c.answer))
 			}
 			vip := netip.MustParseAddr("192.168.1.250")
 			if err := k.propose(found, vip, c.survey); err != nil {

@@ -12,7 +12,6 @@ import (
 	"relevo.dev/relevo/agent/util/durable"
 	"relevo.dev/relevo/agent/util/plaintext"
 	"relevo.dev/relevo/agent/util/sanitize"
-	"relevo.dev/relevo/agent/util/yamledit"
 )
 
 func leaseLines(ttl time.Duration) string {
@@ -70,16 +69,5 @@ func (p *target) adoptLeaseTTL(out io.Writer) {
 }
 
 func textWithLeaseTTL(text []byte, path string, ttl time.Duration) ([]byte, error) {
-	text = config.Editable(text)
-	if yamledit.Has(text, "lease_ttl") {
-		return nil, errors.New("its configuration sets that value")
-	}
-	text, err := yamledit.Merge(text, leaseLines(ttl))
-	if err != nil {
-		return nil, err
-	}
-	if _, err := config.ParseEdited(text, path, "lease_ttl"); err != nil {
-		return nil, err
-	}
-	return text, nil
+	return textWithKey(text, path, "lease_ttl", leaseLines(ttl), errors.New("its configuration sets that value"))
 }

@@ -113,12 +113,8 @@ func (f *Init) lookAround(ctx context.Context, p *target) error {
 			return fmt.Errorf("%s; %s", toJoin, useAnother)
 		}
 		f.Say("  You probably want to join it: %s.", advice)
-		answer, err := f.ask("Create a second cluster on this network", "no", yesOrNo)
-		if err != nil {
-			return err
-		}
-		if !isYes(answer) {
-			return errors.New(toJoin)
+		if second, err := f.askYes("Create a second cluster on this network", "no"); err != nil || !second {
+			return cmp.Or(err, errors.New(toJoin))
 		}
 	}
 	if name != "" {

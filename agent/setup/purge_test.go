@@ -64,7 +64,7 @@ func TestPurgeK3sFiles(t *testing.T) {
 			must(os.MkdirAll(filepath.Dir(root+k3s.ConfigFile), 0o755))
 			must(os.WriteFile(root+k3s.ConfigFile, []byte(c.config), 0o644))
 			files := newK3sFiles()
-			files.root, files.out, files.reload = root, t.Output(), func(context.Context) error { return nil }
+			files.root, files.Out, files.reload = root, t.Output(), func(context.Context) error { return nil }
 			files.plan, err = k3s.Separate(root, "k3s.service", read(), k3s.FlagValue{Flag: "tls-san", Value: "192.0.2.100"}, k3s.FlagValue{Flag: "advertise-address", Value: "192.0.2.100"})
 			must(err)
 			must(files.carryOut(t.Context()))

@@ -27,13 +27,13 @@ func Unfinished(err error, state string) error {
 }
 
 // ask prints a question and returns the first answer that check accepts. An empty answer means
-// the proposal, and so does in == nil: there is no terminal to ask on.
-func ask(in *bufio.Reader, out io.Writer, text, proposal string, check func(string) error) (string, error) {
-	if in == nil {
+// the proposal, and so does In == nil: there is no terminal to ask on.
+func (e Dialogue) ask(text, proposal string, check func(string) error) (string, error) {
+	if e.In == nil {
 		return proposal, check(proposal)
 	}
 	for range 5 {
-		line, err := Dialogue{In: in, Out: out}.Prompt(fmt.Sprintf("%s [%s]", text, proposal))
+		line, err := e.Prompt(fmt.Sprintf("%s [%s]", text, proposal))
 		if err != nil {
 			return "", err
 		}
@@ -42,7 +42,7 @@ func ask(in *bufio.Reader, out io.Writer, text, proposal string, check func(stri
 		if err == nil {
 			return answer, nil
 		}
-		fmt.Fprintf(out, "  %s\n", sanitize.Printable(err.Error()))
+		e.Say("  %s", sanitize.Printable(err.Error()))
 	}
 	return "", errors.New("no valid answer after five attempts: run the command again; with --yes no questions are asked")
 }
@@ -91,6 +91,11 @@ func (e Dialogue) confirm(question, proposal string) (bool, error) {
 	if e.In == nil {
 		return false, ErrNoTerminal
 	}
-	reply, err := ask(e.In, e.Out, question, proposal, yesOrNo)
+	return e.askYes(question, proposal)
+}
+
+// askYes is [Dialogue.ask] for yes or no.
+func (e Dialogue) askYes(question, proposal string) (bool, error) {
+	reply, err := e.ask(question, proposal, yesOrNo)
 	return err == nil && isYes(reply), err
 }

@@ -11,17 +11,12 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
-	"relevo.dev/relevo/agent/membership"
 )
 
 // identity returns this host's identity; nil = it has none, has left, or knows that it was removed.
 func (p *target) identity() *peer.Identity {
 	id, err := peer.Load(p.PKI)
-	if err != nil {
-		return nil
-	}
-	was, _ := peer.Earlier(p.PKI, p.Gossip)
-	if left, removed := membership.Left(p.Data, was); left || removed != "" {
+	if err != nil || p.hasLeft() {
 		return nil
 	}
 	return id

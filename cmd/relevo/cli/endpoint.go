@@ -147,8 +147,7 @@ func offerEndpoint(ctx context.Context, a *App, initializer *setup.Init, agentRu
 		initializer.Say("  - sudo relevo kubernetes endpoint move, so that Kubernetes uses the virtual IP")
 		return nil
 	default:
-		dialogue := setup.Dialogue{In: initializer.In, Yes: initializer.Yes, Out: initializer.Out}
-		_, err = endpointMover{dialogue}.move(ctx, a, migration)
+		_, err = endpointMover{initializer.Dialogue}.move(ctx, a, migration)
 	}
 	if err != nil && !errors.Is(err, setup.ErrNoAnswer) {
 		initializer.Say("Kubernetes does not use the virtual IP yet: %s.\n"+

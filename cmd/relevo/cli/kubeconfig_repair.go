@@ -56,8 +56,7 @@ func OfferKubeconfig(ctx context.Context, a *App, initializer *setup.Init) error
 			sanitize.Printable(err.Error()), repairCommand)
 		return nil
 	}
-	dialogue := setup.Dialogue{In: initializer.In, Yes: initializer.Yes, Out: initializer.Out}
-	repairer := kubeconfigRepairer{admin: admin, node: cfg.Node, out: initializer.Out, confirm: dialogue.Agreed}
+	repairer := kubeconfigRepairer{admin: admin, node: cfg.Node, out: initializer.Out, confirm: initializer.Agreed}
 	if initializer.In == nil && !initializer.Yes {
 		repairer.confirm = func(string) (bool, error) { return false, nil }
 	}

@@ -151,7 +151,7 @@ func (r *restoration) prepare(ctx context.Context, file *job.File) (err error) {
 		return err
 	}
 	r.printPlan(r.announcedMembers(ctx))
-	agreed, err := setup.Dialogue{In: r.In, Yes: r.Yes, Out: r.Out}.Insisted("Restore it on this host")
+	agreed, err := r.Insisted("Restore it on this host")
 	if err != nil {
 		return err
 	}
