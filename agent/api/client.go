@@ -42,6 +42,8 @@ var ErrNotAllowed = errors.New("permission denied")
 type Client struct {
 	// Absent may explain why nothing listens on the socket; nil, or no error = it cannot.
 	Absent func() error
+	// Err is why the client could not be set up. Each request returns it.
+	Err error
 
 	socket string
 	where  string // name of the agent in messages if it is not reached over the socket; "" = socket
@@ -122,6 +124,9 @@ func post[T any](ctx context.Context, c *Client, what string, in any) (T, error)
 // Send makes a request, and returns the answer unread. what is the path after /v1/. A body that is too long ends
 // one byte after the limit.
 func (c *Client) Send(ctx context.Context, method, what string, body io.Reader) (*http.Response, error) {
+	if c.Err != nil {
+		return nil, c.Err
+	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://relevo/v1/"+what, body)
 	if err != nil {
 		return nil, err

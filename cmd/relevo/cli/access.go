@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/rand"
@@ -55,9 +56,7 @@ func newAccessCreateCommand(a *App) *cobra.Command {
 		request.Name = args[0]
 		request.Role = api.AccessRole(role)
 		request.Seconds = int64(time.Duration(ttl) / time.Second)
-		if path == "" {
-			path = request.Name + ".relevo"
-		}
+		path = cmp.Or(path, request.Name+".relevo")
 		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 			if a.hasCredential(cmd.Context(), request, path) {
 				a.Show(func(p *Printer) { p.Text("%s has that access already, with the file %s.", request.Name, path) })
@@ -77,11 +76,7 @@ func (a *App) hasCredential(ctx context.Context, request api.AccessRequest, path
 	if err != nil || file.Name != request.Name || !a.Now().Before(file.Expires) {
 		return false
 	}
-	c, err := a.Client()
-	if err != nil {
-		return false
-	}
-	defer c.Close()
+	c := a.Client()
 	list, _ := c.AccessList(ctx) // Without the list, the file is not known to work.
 	rotation, _ := c.Rotation(ctx)
 	return !slices.Contains(rotation.CA.Access, request.Name) && slices.ContainsFunc(list.Access, func(entry api.Access) bool {
@@ -104,11 +99,7 @@ func (a *App) createCredential(ctx context.Context, request api.AccessRequest, p
 	if err != nil {
 		return err
 	}
-	c, err := a.Client()
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+	c := a.Client()
 	issued, err := c.AccessCreate(ctx, request)
 	if err != nil {
 		return err
@@ -176,12 +167,7 @@ func newAccessRevokeCommand(a *App) *cobra.Command {
 		Args:  cobra.ExactArgs(1),
 	}
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (Result, error) {
-		c, err := a.Client()
-		if err != nil {
-			return Result{}, err
-		}
-		defer c.Close()
-		return a.ShowDone(c.AccessRevoke(cmd.Context(), args[0]))
+		return a.ShowDone(a.Client().AccessRevoke(cmd.Context(), args[0]))
 	})
 	return cmd
 }

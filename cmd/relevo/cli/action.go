@@ -115,16 +115,14 @@ func (action ActionCommand) Command(a *App) *cobra.Command {
 	if action.Follow {
 		wait = addWaitFlag(cmd, time.Minute)
 	}
-	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (Result, error) {
+	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, args []string) (_ Result, err error) {
 		if action.Node {
 			req.To = args[0]
 		}
-		req.By = a.Env("SUDO_USER")
-		c, err := a.Client()
-		if err != nil {
-			return Result{}, err
+		c := a.Client()
+		if c.Err != nil {
+			return Result{}, c.Err
 		}
-		defer c.Close()
 		declaredOff := false
 		if action.Departs {
 			if declaredOff, err = a.prepareDeparture(cmd, c, req, flags); err != nil {
@@ -136,7 +134,7 @@ func (action ActionCommand) Command(a *App) *cobra.Command {
 			return Result{Changed: true}, nil // Only the request itself tells whether the host is declared off already.
 		}
 		begin := a.Now()
-		done, err := c.Do(cmd.Context(), req)
+		done, err := a.SendRequest(cmd.Context(), req)
 		done.Unchanged = done.Unchanged && !declaredOff
 		result, err := a.ShowDone(done, err)
 		if err != nil || !action.Follow || wait.disabled() {
@@ -163,10 +161,5 @@ func (a *App) PrintMaster(m *api.Master, begin time.Time) {
 // SendRequest sends a request to the agent in the name of the user who ran sudo, and returns the answer.
 func (a *App) SendRequest(ctx context.Context, request api.Order) (api.Done, error) {
 	request.By = a.Env("SUDO_USER")
-	c, err := a.Client()
-	if err != nil {
-		return api.Done{}, err
-	}
-	defer c.Close()
-	return c.Do(ctx, request)
+	return a.Client().Do(ctx, request)
 }

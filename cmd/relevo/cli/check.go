@@ -46,7 +46,7 @@ func addCheckFlag(a *App, cmd *cobra.Command) {
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), checkTimeout)
 		defer cancel()
-		s, err := fetchStatus(ctx, a)
+		s, err := a.Client().Status(ctx)
 		var text string
 		if err == nil {
 			a.Code, text = plugInResult(s)
@@ -57,15 +57,6 @@ func addCheckFlag(a *App, cmd *cobra.Command) {
 		_, err = fmt.Fprintf(a.Stdout, "%s - %s\n", checkStateNames[a.Code], text)
 		return err
 	}
-}
-
-func fetchStatus(ctx context.Context, a *App) (api.Status, error) {
-	c, err := a.Client()
-	if err != nil {
-		return api.Status{}, err
-	}
-	defer c.Close()
-	return c.Status(ctx)
 }
 
 // plugInResult returns the exit code and the output line of a monitoring plug-in. The line has the worst problem, or

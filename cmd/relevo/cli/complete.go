@@ -67,14 +67,9 @@ func (a *App) flagCompleter(f *pflag.Flag) completer {
 // returns none if the agent does not answer at once: nobody wants an error in the middle of a command line.
 func (a *App) completeHostNames(cmd *cobra.Command, _ []string, typed string) (names []string, _ cobra.ShellCompDirective) {
 	const directive = cobra.ShellCompDirectiveNoFileComp
-	c, err := a.Client()
-	if err != nil {
-		return nil, directive
-	}
-	defer c.Close()
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
-	list, err := c.Members(ctx)
+	list, err := a.Client().Members(ctx)
 	if err != nil {
 		return nil, directive
 	}

@@ -169,14 +169,13 @@ func (a *App) prepareReplacement(cmd *cobra.Command, node string, flags departur
 	if node == "" {
 		return nil
 	}
-	c, err := a.Client()
-	if err != nil {
-		return err
+	c := a.Client()
+	if c.Err != nil {
+		return c.Err
 	}
-	defer c.Close()
 	dialogue := a.Dialogue(cmd)
 	dialogue.Out = a.Stderr
-	_, err = a.recoverServices(cmd.Context(), c, node, flags.off, dialogue)
+	_, err := a.recoverServices(cmd.Context(), c, node, flags.off, dialogue)
 	return err
 }
 

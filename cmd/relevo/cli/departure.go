@@ -66,12 +66,7 @@ var errPlanChanged = errors.New("nothing was changed, as the cluster has changed
 // checkReplacement warns if a lost member, which a new host is to replace, may have the newest data. It only warns,
 // since the same token lets the member itself join again. It reports whether `relevo deploy k3s` can set up the new host.
 func (a *App) checkReplacement(ctx context.Context, node string) (deployable bool) {
-	c, err := a.Client()
-	if err != nil {
-		return false
-	}
-	defer c.Close()
-	s, _ := c.Status(ctx) // the request for the token reports an unreachable agent
+	s, _ := a.Client().Status(ctx) // the request for the token reports an unreachable agent
 	for _, p := range s.Problems {
 		if p.Case == api.CaseNeeded && p.Values.Node == node {
 			fmt.Fprintf(a.Stderr, "Warning: no master serves, and %s may have the newest data. "+

@@ -79,15 +79,7 @@ func (d *diffLost) run(ctx context.Context, a *App, places lost.Places) error {
 	} else if answer, err = d.diffTerm(ctx, a, p, found); answer == nil {
 		return AsRoot(err)
 	}
-	text := p.String()
-	if d.format != FormatTable {
-		var encodeErr error
-		if text, encodeErr = encode(d.format, answer); encodeErr != nil {
-			return errors.Join(err, encodeErr)
-		}
-	}
-	_, printErr := fmt.Fprint(a.Stdout, text)
-	return errors.Join(AsRoot(err), printErr)
+	return errors.Join(AsRoot(err), a.Print(d.format, answer, func(out *Printer) { out.Append(p) }))
 }
 
 // keptAnswer is the JSON or YAML output of `relevo diff-lost` without a term.

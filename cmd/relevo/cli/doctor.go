@@ -47,12 +47,11 @@ func newDoctorCommand(a *App) *cobra.Command {
 		ctx, cancel := context.WithTimeout(cmd.Context(), doctorTimeout)
 		defer cancel()
 		var known []api.Finding
-		c, err := a.Client()
-		if err != nil {
+		c := a.Client()
+		if err := c.Err; err != nil {
 			known = []api.Finding{{Check: "agent", Result: api.FindingUnknown, What: err.Error(),
 				Do: "correct --context, or leave it out to ask the agent of this host"}}
-		} else {
-			defer c.Close()
+			c = nil
 		}
 		return a.printFindings(format, slices.Values(known), doctor.Findings(ctx, cfg, c))
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,18 +15,13 @@ import (
 
 func newHealthCommand(a *App) *cobra.Command {
 	return QueryCommand[api.Health]{
-		Use:   "health [NODE]",
-		Short: "Show the health of the hosts",
-		Long:  "Show the health of all hosts, or the details of one.\n\nExit code 3 if one of these hosts has a problem, or is unreachable.",
-		Args:  cobra.MaximumNArgs(1),
-		Ask:   fetchHealth,
-		Show:  showHealth,
-		Code: func(h api.Health) int {
-			if len(healthProblems(h)) > 0 {
-				return ExitDegraded
-			}
-			return ExitOK
-		},
+		Use:      "health [NODE]",
+		Short:    "Show the health of the hosts",
+		Long:     "Show the health of all hosts, or the details of one.\n\nExit code 3 if one of these hosts has a problem, or is unreachable.",
+		Args:     cobra.MaximumNArgs(1),
+		Ask:      fetchHealth,
+		Show:     showHealth,
+		Degraded: func(h api.Health) bool { return len(healthProblems(h)) > 0 },
 	}.Command(a)
 }
 
@@ -292,13 +288,7 @@ func conditionNames(types []health.Type) string {
 }
 
 // formatValue formats a measurement, and returns "?" if it is unknown.
-func formatValue(v health.Value, format string) string {
-	n, ok := v.Get()
-	if !ok {
-		return "?"
-	}
-	return fmt.Sprintf(format, n)
-}
+func formatValue(v health.Value, format string) string { return cmp.Or(formatIfKnown(v, format), "?") }
 
 // formatFree formats two numbers of bytes as in "1.5 GB of 8.0 GB", and returns "?" if either is unknown.
 func formatFree(free, total health.Value) string {

@@ -14,39 +14,30 @@ import (
 )
 
 func newHistoryCommand(a *App) *cobra.Command {
-	cmd := QueryCommand[api.History]{
+	var withAudit bool
+	cmd := QueryCommand[any]{
 		Use:   "history",
 		Short: "List failovers and switchovers, newest first",
 		Long: "List failovers, switchovers, moves of data, and what became of the pods of lost hosts, newest first.\n" +
 			"With --audit, list the merged audit log of all members: requests (including refused and\n" +
 			"denied ones), credentials, terms and votes.",
-		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.History, error) { return c.History(ctx) },
-		Show: func(p *Printer, h api.History, _ []string) {
-			showGaps(p, h.Gaps)
-			showHistory(p, h)
+		Ask: func(ctx context.Context, c *api.Client, _ []string) (any, error) {
+			if withAudit {
+				return c.Audit(ctx)
+			}
+			return c.History(ctx)
+		},
+		Show: func(p *Printer, answer any, _ []string) {
+			switch answer := answer.(type) {
+			case api.Audit:
+				showAudit(p, answer)
+			case api.History:
+				showGaps(p, answer.Gaps)
+				showHistory(p, answer)
+			}
 		},
 	}.Command(a)
-	audit := QueryCommand[api.Audit]{
-		Use:  "history",
-		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Audit, error) { return c.Audit(ctx) },
-		Show: func(p *Printer, v api.Audit, _ []string) { showAudit(p, v) },
-	}.Command(a)
-	var withAudit bool
 	cmd.Flags().BoolVar(&withAudit, "audit", false, "show who did what, and from where")
-	runHistory := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if !withAudit {
-			return runHistory(cmd, args)
-		}
-		// The audit log has another type of answer, so a second command prints it, with this command's flags.
-		for _, f := range []string{"output", "watch"} {
-			if err := audit.Flags().Set(f, cmd.Flag(f).Value.String()); err != nil {
-				return err
-			}
-		}
-		audit.SetContext(cmd.Context())
-		return audit.RunE(audit, args)
-	}
 	return cmd
 }
 

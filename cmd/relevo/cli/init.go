@@ -34,9 +34,7 @@ func initCommand(a *App, initializer setup.Init) *cobra.Command {
 		Args: cobra.NoArgs,
 	}
 	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
-		dialogue := a.Dialogue(cmd)
-		initializer.In = dialogue.In
-		initializer.Out = dialogue.Out
+		initializer.Dialogue = a.Dialogue(cmd)
 		initializer.NoToken = a.ForScript()
 		if initializer.Config == config.DefaultPath { // Any other path is a trial, whose state need not survive a boot.
 			initializer.InMemory = setup.Here
@@ -55,7 +53,7 @@ func initCommand(a *App, initializer setup.Init) *cobra.Command {
 	cmd.Flags().StringVar(&initializer.Vip, "vip", "", "virtual IP, the `address` that moves with the master, or none (default: a free one)")
 	cmd.Flags().BoolVar(&initializer.VoteOnly, "vote-only", false, "this host only votes, and never runs the control plane")
 	cmd.Flags().BoolVar(&initializer.Another, "another", false, "create a cluster even if there is one on this network")
-	cmd.Flags().BoolVarP(&initializer.Yes, "yes", "y", false, "do not ask, and accept all proposals")
+	cmd.Flags().BoolP("yes", "y", false, "do not ask, and accept all proposals")
 	cmd.Flags().BoolVar(&initializer.NoStart, "no-start", false, "do not start the agent")
 	addPathFlags(cmd, &initializer.Paths, true)
 	if a.Addons.Init != nil {
@@ -91,11 +89,10 @@ func endAtQuestion(err error, undone string) error {
 
 // Welcome prints the status of the new cluster, and the command with which other hosts join.
 func Welcome(ctx context.Context, a *App, initializer *setup.Init) error {
-	c, err := a.Client()
-	if err != nil {
-		return err
+	c := a.Client()
+	if c.Err != nil {
+		return c.Err
 	}
-	defer c.Close()
 	return initializer.Welcome(ctx, setup.Agent{Client: c, By: a.Env("SUDO_USER")}, func(s api.Status) string {
 		p := a.NewPrinter()
 		ShowStatus(p, s)

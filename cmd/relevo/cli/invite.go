@@ -31,12 +31,7 @@ func newInviteCommand(a *App) *cobra.Command {
 		replaced := ""
 		if replace {
 			replaced = args[0]
-			c, err := a.Client()
-			if err != nil {
-				return Result{}, err
-			}
-			defer c.Close()
-			agent = setup.Agent{Client: c, By: a.Env("SUDO_USER")}
+			agent = setup.Agent{Client: a.Client(), By: a.Env("SUDO_USER")}
 		}
 		if err := a.prepareReplacement(cmd, replaced, flags); err != nil {
 			return Result{}, err

@@ -114,14 +114,7 @@ func newKubernetesTokenCommand(a *App) *cobra.Command {
 // fetchServiceAccountToken gets a token of relevo's ServiceAccount from the API server: a new one that expires after
 // lifetime or, if lifetime is 0, the permanent one.
 func fetchServiceAccountToken(ctx context.Context, api config.API, namespace string, lifetime time.Duration) (string, error) {
-	client, err := kube.New(kube.Config{
-		URL:            api.URL,
-		ServerName:     api.ServerName,
-		CAFile:         api.CAFile,
-		TokenFile:      api.TokenFile,
-		ClientCertFile: api.ClientCertFile,
-		ClientKeyFile:  api.ClientKeyFile,
-	})
+	client, err := kube.OpenMaster(api)
 	const onMaster = "run this as root on the master, which `relevo status` names"
 	if err != nil { // a standby may not have the credentials yet
 		return "", fmt.Errorf("%w; %s", err, onMaster)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"strings"
@@ -37,8 +38,8 @@ type Printer struct {
 // characters that the terminal supports. Scripts get whole lines.
 func (a *App) NewPrinter() *Printer {
 	p := &Printer{Now: a.Now()}
-	if a.lastClient != nil {
-		p.Now = p.Now.Add(-a.lastClient.Ahead())
+	if a.client != nil {
+		p.Now = p.Now.Add(-a.client.Ahead())
 	}
 	if a.screen != nil {
 		p.colour = a.Env("NO_COLOR") == "" && a.Env("TERM") != "dumb"
@@ -220,9 +221,4 @@ func Count(n int, one, many string) string {
 }
 
 // Dash returns s, or "-" for an empty cell.
-func Dash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func Dash(s string) string { return cmp.Or(s, "-") }

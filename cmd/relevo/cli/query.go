@@ -11,6 +11,7 @@ import (
 	"relevo.dev/relevo/agent/cluster/peer"
 	"relevo.dev/relevo/agent/config"
 	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // QueryCommand describes a command that asks the agent and prints the answer.
@@ -19,8 +20,7 @@ type QueryCommand[T any] struct {
 	Args             cobra.PositionalArgs
 	Ask              func(ctx context.Context, c *api.Client, args []string) (T, error)
 	Show             func(p *Printer, answer T, args []string)
-	Code             func(answer T) int // nil: always ExitOK
-	Flags            func(cmd *cobra.Command)
+	Degraded         func(answer T) bool   // whether it calls for [ExitDegraded]; nil: never
 	HAProxy          func(answer T) string // nil: there is no such format
 }
 
@@ -33,10 +33,9 @@ func (q QueryCommand[T]) Command(a *App) *cobra.Command {
 		Args:  q.Args,
 		Ask:   func(ctx context.Context, c *api.Client, args []string) (any, error) { return q.Ask(ctx, c, args) },
 		Show:  func(p *Printer, answer any, args []string) { q.Show(p, answer.(T), args) },
-		Flags: q.Flags,
 	}
-	if q.Code != nil {
-		untyped.Code = func(answer any) int { return q.Code(answer.(T)) }
+	if q.Degraded != nil {
+		untyped.Degraded = func(answer any) bool { return q.Degraded(answer.(T)) }
 	}
 	if q.HAProxy != nil {
 		untyped.HAProxy = func(answer any) string { return q.HAProxy(answer.(T)) }
@@ -52,9 +51,6 @@ func (q *query) command(a *App) *cobra.Command {
 	if cmd.Args == nil {
 		cmd.Args = cobra.NoArgs
 	}
-	if q.Flags != nil {
-		q.Flags(cmd)
-	}
 	out := FormatTable
 	if q.HAProxy == nil {
 		cmd.Flags().VarP(&out, "output", "o", "table, json or yaml")
@@ -63,11 +59,10 @@ func (q *query) command(a *App) *cobra.Command {
 	}
 	watch := cmd.Flags().BoolP("watch", "w", false, "print it again whenever it changes, until Ctrl-C")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		c, err := a.Client()
-		if err != nil {
-			return err
+		c := a.Client()
+		if c.Err != nil {
+			return c.Err
 		}
-		defer c.Close()
 		if *watch {
 			return q.watch(cmd.Context(), a, c, out, args)
 		}
@@ -93,8 +88,9 @@ func (q *query) render(a *App, f Format, v any, args []string) (string, error) {
 }
 
 func (q *query) setCode(a *App, v any) {
-	if q.Code != nil {
-		a.Code = q.Code(v)
+	a.Code = ExitOK
+	if q.Degraded != nil && q.Degraded(v) {
+		a.Code = ExitDegraded
 	}
 }
 
@@ -110,8 +106,6 @@ func (q *query) watch(ctx context.Context, a *App, c *api.Client, format Format,
 			fmt.Fprint(a.Stdout, lastText)
 		}()
 	}
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
 	for {
 		answer, err := q.Ask(ctx, c, args)
 		if ctx.Err() != nil {
@@ -139,31 +133,35 @@ func (q *query) watch(ctx context.Context, a *App, c *api.Client, format Format,
 		if err == nil {
 			lastText = text
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, time.Second) {
 			return lastErr
-		case <-ticker.C:
 		}
 	}
 }
 
-// Client returns a client of the agent on this host, or with --context of one on the network.
-func (a *App) Client() (*api.Client, error) {
-	if a.Connect != nil {
-		return a.Connect(), nil
-	}
-	if a.Context == "" {
-		c := api.NewClient(a.Socket)
+// Client returns the client of the agent on this host, or with --context of one on the network. [Run] closes it.
+// If the credential cannot be read, each request fails with [api.Client.Err]. A command that would ignore or repeat
+// its first request checks that itself.
+func (a *App) Client() *api.Client {
+	switch {
+	case a.client != nil:
+	case a.Connect != nil:
+		a.client = a.Connect()
+	case a.Context != "":
+		a.client = remoteClient(a.Context)
+	default:
+		a.client = api.NewClient(a.Socket)
 		if a.Socket == config.DefaultSocket {
-			c.Absent = diagnoseAbsentAgent
+			a.client.Absent = diagnoseAbsentAgent
 		}
-		a.lastClient = c
-		return c, nil
 	}
-	credential, err := peer.LoadContext(a.Context)
+	return a.client
+}
+
+func remoteClient(credentialPath string) *api.Client {
+	credential, err := peer.LoadContext(credentialPath)
 	if err != nil {
-		return nil, err
+		return &api.Client{Err: err}
 	}
-	a.lastClient = api.NewRemoteClient("the cluster "+credential.Cluster, credential.Dial)
-	return a.lastClient, nil
+	return api.NewRemoteClient("the cluster "+credential.Cluster, credential.Dial)
 }

@@ -47,11 +47,7 @@ func newRecoverCommand(a *App) *cobra.Command {
 			return Result{}, errors.New("use --lost and --yes together, as in `relevo recover --lost pi2 --yes`: that confirms that the host pi2 is off")
 		}
 		req.By = a.Env("SUDO_USER")
-		c, err := a.Client()
-		if err != nil {
-			return Result{}, err
-		}
-		defer c.Close()
+		c := a.Client()
 		req.To = strings.Join(lost, ",")
 		planned, err := planRecovery(cmd.Context(), c, req)
 		if err != nil {

@@ -28,12 +28,7 @@ func newRenameCommand(a *App) *cobra.Command {
 		if rename.Repeated(cmd.OutOrStdout(), paths, args[0]) {
 			return Result{}, nil
 		}
-		c, err := a.Client()
-		if err != nil {
-			return Result{}, err
-		}
-		defer c.Close()
-		rename.Agent = setup.Agent{Client: c, By: a.Env("SUDO_USER")}
+		rename.Agent = setup.Agent{Client: a.Client(), By: a.Env("SUDO_USER")}
 		return Result{Changed: true}, AsRoot(rename.Run(cmd.Context(), cmd.OutOrStdout(), paths, args[0]))
 	})
 	cmd.Flags().StringArrayVar(&rename.Address, "address", nil,

@@ -30,12 +30,7 @@ func newReplicaCommand(a *App) *cobra.Command {
 			"replica differs or could not be compared.",
 		compareOnly: "do not replace a replica that differs",
 		failed: func(d api.Done) bool {
-			for _, v := range d.Verified {
-				if !v.Equal {
-					return true
-				}
-			}
-			return false
+			return slices.ContainsFunc(d.Verified, func(v api.Verification) bool { return !v.Equal })
 		},
 	}.command(a))
 	return cmd
@@ -80,12 +75,7 @@ func newRehearseCommand(a *App) *cobra.Command {
 			"The agents do this automatically every candidate.rehearsal.every. Exit code 3 if the\n" +
 			"rehearsal failed, or if the standby cannot take over for another reason.",
 		failed: func(d api.Done) bool {
-			for _, r := range d.Rehearsed {
-				if !r.OK || r.Blocker != "" {
-					return true
-				}
-			}
-			return false
+			return slices.ContainsFunc(d.Rehearsed, func(r api.Rehearsal) bool { return !r.OK || r.Blocker != "" })
 		},
 	}.command(a)
 }

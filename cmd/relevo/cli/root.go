@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,12 +44,12 @@ type App struct {
 	// Connect replaces the socket in tests whose agents have none.
 	Connect func() *api.Client
 
-	format     Format      // --output of a command that changes something
-	lastClient *api.Client // what Client returned last; it knows the cluster's time
-	Socket     string
-	Context    string // a credential file for a remote cluster; "" = use the socket
-	started    bool   // a command has started: errors from now on are not usage errors
-	Code       int    // exit code of a command that ends without an error
+	format  Format      // --output of a command that changes something
+	client  *api.Client // see [App.Client]; nil = the command has not needed it
+	Socket  string
+	Context string // a credential file for a remote cluster; "" = use the socket
+	started bool   // a command has started: errors from now on are not usage errors
+	Code    int    // exit code of a command that ends without an error
 }
 
 // Run executes one command line and returns the exit code.
@@ -65,6 +66,10 @@ func Run(ctx context.Context, args []string, a *App) int {
 	root.SetErr(a.Stderr)
 	root.SetContext(ctx)
 	cmd, err := root.ExecuteC()
+	if a.client != nil {
+		a.client.Close()
+		a.client = nil
+	}
 	switch {
 	case err == nil:
 		return a.Code
@@ -126,10 +131,7 @@ func NewRootCommand(a *App) *cobra.Command {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	socket := a.Env("RELEVO_SOCKET")
-	if socket == "" {
-		socket = config.DefaultSocket
-	}
+	socket := cmp.Or(a.Env("RELEVO_SOCKET"), config.DefaultSocket)
 	root.PersistentFlags().StringVar(&a.Socket, "socket", socket, "`path` of the agent's socket; also $RELEVO_SOCKET")
 	root.PersistentFlags().StringVar(&a.Context, "context", a.Env("RELEVO_CONTEXT"),
 		"credential `file` from `relevo access create`, to reach a cluster over the network; also $RELEVO_CONTEXT")

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"relevo.dev/relevo/agent/api"
+	"relevo.dev/relevo/agent/util/wait"
 	"relevo.dev/relevo/avahi"
 )
 
@@ -32,7 +33,7 @@ func newServicesCommand(a *App) *cobra.Command {
 	var emptyMessage string     // what to print if nothing is left to list
 	var printed map[string]bool // the services that --browse has shown
 	var isLive func() bool      // whether it shows them as they are found
-	return QueryCommand[api.Services]{
+	cmd := QueryCommand[api.Services]{
 		Use:   "services",
 		Short: "List the services of the cluster, or of the whole LAN",
 		Long: "List the services of all members: the agents' own, those of files in\n" +
@@ -41,17 +42,6 @@ func newServicesCommand(a *App) *cobra.Command {
 			"cannot be announced; WHY gives the reason). URL has the names in .local that lead to it.\n" +
 			"What other domains publish is listed, too.\n" +
 			"-o haproxy prints an HAProxy configuration for all HTTP services.",
-		Flags: func(cmd *cobra.Command) {
-			cmd.Flags().BoolVar(&browse, "browse", false, "list what devices outside the cluster announce on the LAN, as it is found")
-			cmd.Flags().StringVar(&kind, "type", "", "list only this `type`, such as http or _http._tcp")
-			cmd.Flags().StringVar(&node, "node", "", "list only the services of this `host`")
-			addArgumentForFlag(cmd, "node", "NODE")
-			cmd.Flags().DurationVar(&limit, "for", -1, "how long to browse (default: 5s with avahi-daemon, 16s without)")
-			cmd.Flags().Lookup("for").DefValue = "0s" // or the help would show -1ns
-			isLive = func() bool {
-				return cmd.Flag("output").Value.String() == string(FormatTable) && cmd.Flag("watch").Value.String() == "false"
-			}
-		},
 		Ask: func(ctx context.Context, c *api.Client, _ []string) (services api.Services, err error) {
 			if browse {
 				printed = map[string]bool{}
@@ -80,6 +70,16 @@ func newServicesCommand(a *App) *cobra.Command {
 			}
 		},
 	}.Command(a)
+	cmd.Flags().BoolVar(&browse, "browse", false, "list what devices outside the cluster announce on the LAN, as it is found")
+	cmd.Flags().StringVar(&kind, "type", "", "list only this `type`, such as http or _http._tcp")
+	cmd.Flags().StringVar(&node, "node", "", "list only the services of this `host`")
+	addArgumentForFlag(cmd, "node", "NODE")
+	cmd.Flags().DurationVar(&limit, "for", -1, "how long to browse (default: 5s with avahi-daemon, 16s without)")
+	cmd.Flags().Lookup("for").DefValue = "0s" // or the help would show -1ns
+	isLive = func() bool {
+		return cmd.Flag("output").Value.String() == string(FormatTable) && cmd.Flag("watch").Value.String() == "false"
+	}
+	return cmd
 }
 
 // matchesService reports whether a service passes the filters --type and --node. An empty filter passes every service,
@@ -118,8 +118,6 @@ func explainNoServices(ctx context.Context, c *api.Client, kind, node string) st
 // browseServices asks the agent until every host on the LAN has had time to answer it. A negative
 // limit means the default for the agent's mDNS backend. onAnswer gets all that is known so far.
 func browseServices(ctx context.Context, c *api.Client, limit time.Duration, onAnswer func([]api.Service)) (services api.Services, err error) {
-	ticker := time.NewTicker(browseInterval)
-	defer ticker.Stop()
 	for begin := time.Now(); ; {
 		if services, err = c.Browse(ctx); err != nil {
 			return services, err
@@ -135,10 +133,8 @@ func browseServices(ctx context.Context, c *api.Client, limit time.Duration, onA
 		if time.Since(begin) >= enough || services.Backend == "off" {
 			return services, nil
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, browseInterval) {
 			return services, ctx.Err()
-		case <-ticker.C:
 		}
 	}
 }

@@ -27,8 +27,8 @@ func newStatusCommand(a *App) *cobra.Command {
 		Ask: func(ctx context.Context, c *api.Client, _ []string) (api.Status, error) {
 			return survival.ask(ctx, c.Status)
 		},
-		Show: func(p *Printer, s api.Status, _ []string) { ShowStatus(p, s) },
-		Code: survival.exitCode,
+		Show:     func(p *Printer, s api.Status, _ []string) { ShowStatus(p, s) },
+		Degraded: survival.isDegraded,
 	}.Command(a)
 	addCheckFlag(a, cmd)
 	survival.addFlag(cmd)

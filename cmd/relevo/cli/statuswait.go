@@ -42,16 +42,12 @@ func (w *survivalWait) ask(ctx context.Context, status statusFunc) (api.Status, 
 	return s, err
 }
 
-// exitCode returns the exit code of `relevo status`. With --wait, other problems do not count.
-func (w *survivalWait) exitCode(s api.Status) int {
-	good := s.Verdict() == api.StateOK
+// isDegraded decides the exit code of `relevo status`. With --wait, other problems do not count.
+func (w *survivalWait) isDegraded(s api.Status) bool {
 	if w.enabled() {
-		good = missingForSurvival(s) == ""
+		return missingForSurvival(s) != ""
 	}
-	if good {
-		return ExitOK
-	}
-	return ExitDegraded
+	return s.Verdict() != api.StateOK
 }
 
 // awaitSurvival asks until the cluster would survive its master, limit has passed, or waiting cannot help. It returns

@@ -55,8 +55,8 @@ func TestStatusWait(t *testing.T) {
 					return next.status, next.err
 				})
 				saysRight := strings.Contains(stderr.String(), c.says) && (c.says == "") == (stderr.Len() == 0)
-				if !errors.Is(err, c.err) || (err == nil && w.exitCode(s) != c.code) || !saysRight {
-					t.Errorf("exit code %d, %v: %s", w.exitCode(s), err, &stderr)
+				if !errors.Is(err, c.err) || (err == nil && w.isDegraded(s) != (c.code == ExitDegraded)) || !saysRight {
+					t.Errorf("degraded: %v, %v: %s", w.isDegraded(s), err, &stderr)
 				}
 			})
 		})

@@ -30,14 +30,9 @@ func newSwitchoverCommand(a *App) *cobra.Command {
 	flags.BoolVar(&req.DryRun, "dry-run", false, "run the checks, and change nothing")
 	wait := addWaitFlag(cmd, time.Minute)
 	cmd.RunE = a.Changing(cmd, func(cmd *cobra.Command, _ []string) (Result, error) {
-		req.By = a.Env("SUDO_USER")
-		c, err := a.Client()
-		if err != nil {
-			return Result{}, err
-		}
-		defer c.Close()
+		c := a.Client()
 		begin := a.Now()
-		done, err := c.Do(cmd.Context(), req)
+		done, err := a.SendRequest(cmd.Context(), req)
 		switch {
 		case err != nil:
 			return Result{}, err
@@ -98,11 +93,7 @@ func (a *App) showPlan(plan api.Plan, conclusion string) {
 		a.Code = ExitDegraded
 	}
 	a.Show(func(p *Printer) {
-		var found []api.Finding
-		for _, c := range plan.Checks {
-			found = append(found, api.Finding{Check: c.Check, Result: c.Result, What: c.What, Do: c.Do})
-		}
-		showFindings(p, found)
+		showFindings(p, plan.Checks)
 		p.Line()
 		p.Text("%s", conclusion)
 	})

@@ -125,12 +125,7 @@ func (a *App) checkNameIsFree(ctx context.Context, spec api.TokenSpec) error {
 	if spec.Node == "" || spec.Replace {
 		return nil
 	}
-	c, err := a.Client()
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	m, err := c.Members(ctx)
+	m, err := a.Client().Members(ctx)
 	if err != nil {
 		return err
 	}

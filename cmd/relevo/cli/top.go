@@ -33,11 +33,10 @@ func newTopCommand(a *App) *cobra.Command {
 	}
 	once := cmd.Flags().Bool("once", false, "print the table once")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		c, err := a.Client()
-		if err != nil {
-			return err
+		c := a.Client()
+		if c.Err != nil {
+			return c.Err
 		}
-		defer c.Close()
 		if *once || a.screen == nil || a.Env("TERM") == "dumb" {
 			h, err := c.Health(cmd.Context())
 			if err != nil {

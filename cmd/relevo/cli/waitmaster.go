@@ -15,6 +15,7 @@ import (
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/cluster/quorum"
 	"relevo.dev/relevo/agent/util/sanitize"
+	"relevo.dev/relevo/agent/util/wait"
 )
 
 // progressInterval is the time between two lines that report the progress of a change of master.
@@ -52,8 +53,6 @@ func (w *masterWait) awaitMaster(ctx context.Context, status statusFunc, oldTerm
 	defer cancel()
 	timeout := time.AfterFunc(limit, cancel)
 	defer timeout.Stop()
-	ticker := time.NewTicker(500 * time.Millisecond)
-	defer ticker.Stop()
 	begin := time.Now()
 	lastReport := begin
 	obstacle := errors.New("the agent has not answered")
@@ -77,11 +76,9 @@ func (w *masterWait) awaitMaster(ctx context.Context, status statusFunc, oldTerm
 			lastReport = time.Now()
 			fmt.Fprintf(progress, "after %v: %s\n", time.Since(begin).Round(time.Second), sanitize.Printable(obstacle.Error()))
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, 500*time.Millisecond) {
 			return nil, fmt.Errorf("no new master yet: %w; the agents go on, "+
 				"and `relevo status --watch` and `relevo explain` show the progress", obstacle)
-		case <-ticker.C:
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"strings"
 	"unicode/utf8"
 
@@ -49,12 +50,8 @@ func (p *Printer) writeWrapped(column, indent int, spans ...Span) {
 
 // isUTF8Locale reports whether the locale in the environment uses UTF-8. The first variable that is set decides.
 func isUTF8Locale(env func(string) string) bool {
-	for _, name := range []string{"LC_ALL", "LC_CTYPE", "LANG"} {
-		if v := strings.ToLower(env(name)); v != "" {
-			return strings.Contains(v, "utf-8") || strings.Contains(v, "utf8")
-		}
-	}
-	return false
+	locale := strings.ToLower(cmp.Or(env("LC_ALL"), env("LC_CTYPE"), env("LANG")))
+	return strings.Contains(locale, "utf-8") || strings.Contains(locale, "utf8")
 }
 
 // toASCII replaces each non-ASCII character with one ASCII character, so that columns stay aligned.

@@ -79,10 +79,7 @@ func NewBackupCommand(a *cli.App) *cobra.Command {
 			conf.Applications = applications
 		}
 		conf.ApplicationsSet = conf.ApplicationsSet || nightly || f.Changed("applications")
-		if w.Agent, err = a.Client(); err != nil {
-			return cli.Result{}, err
-		}
-		defer w.Agent.Close()
+		w.Agent = a.Client()
 		undecided := !configured.ApplicationsSet && isDataUndecided(cmd.Context(), w.Agent, w.Config.Node)
 		configured.Applications = configured.Applications && !undecided
 		same := configured.Folder == conf.Folder && slices.Equal(configured.Recipients, conf.Recipients) && configured.Applications == conf.Applications
@@ -224,12 +221,9 @@ func newBackupListCommand(a *cli.App) *cobra.Command {
 			return api.Backups{Backups: append([]api.Backup{}, found...), Writers: []api.BackupWriter{}}, cli.AsRoot(err)
 		},
 		Show: showBackups,
-		Code: func(b api.Backups) int {
+		Degraded: func(b api.Backups) bool {
 			warns := func(w api.BackupWriter) bool { return len(w.Problems) > 0 }
-			if slices.ContainsFunc(b.Writers, warns) || (b.Missing != nil && warns(*b.Missing)) {
-				return cli.ExitDegraded
-			}
-			return cli.ExitOK
+			return slices.ContainsFunc(b.Writers, warns) || (b.Missing != nil && warns(*b.Missing))
 		},
 	}.Command(a)
 }

@@ -105,11 +105,10 @@ func newBackupCheckCommand(a *cli.App) *cobra.Command {
 			return err
 		}
 		defer progress.End()
-		agent, err := a.Client()
-		if err != nil {
-			return err
+		agent := a.Client()
+		if agent.Err != nil {
+			return agent.Err
 		}
-		defer agent.Close()
 		// The agent's list has to learn of it, if it has the file. A host without an agent has no list.
 		told, broken := api.Backup{File: file.Path}, false
 		note := func(r *api.Rehearsal) {
@@ -174,10 +173,7 @@ func newBackupOpenCommand(a *cli.App) *cobra.Command {
 		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP) // the terminal is gone
 		defer stop()
 		return cli.AsRoot(file.Open(ctx, cfg, func(m archive.Manifest, kubeconfig string) {
-			if agent, err := a.Client(); err == nil {
-				_ = job.Note(ctx, agent, a.Env("SUDO_USER"), api.BackupNote{Opened: file.Path}) // without an agent there is no audit
-				agent.Close()
-			}
+			_ = job.Note(ctx, a.Client(), a.Env("SUDO_USER"), api.BackupNote{Opened: file.Path}) // without an agent there is no audit
 			kubectl := "sudo kubectl --kubeconfig " + sanitize.Printable(kubeconfig)
 			if m.Kind == string(config.KindK3s) {
 				kubectl = "sudo k3s" + strings.TrimPrefix(kubectl, "sudo")

@@ -142,12 +142,7 @@ func showKey(ctx context.Context, a *cli.App, d setup.Dialogue, node, keyFile st
 
 // backupWriters returns the hosts that have a directory for backups, or have written one.
 func backupWriters(ctx context.Context, a *cli.App) (nodes []string) {
-	agent, err := a.Client()
-	if err != nil {
-		return nil
-	}
-	defer agent.Close()
-	all, _ := agent.Backups(ctx) // Without an agent none is known.
+	all, _ := a.Client().Backups(ctx) // Without an agent none is known.
 	for _, w := range all.Writers {
 		nodes = append(nodes, w.Node)
 	}
@@ -159,12 +154,7 @@ func backupWriters(ctx context.Context, a *cli.App) (nodes []string) {
 
 // isNoServer reports whether the agent lists a host as a member or a guest.
 func isNoServer(ctx context.Context, a *cli.App, node string) bool {
-	agent, err := a.Client()
-	if err != nil {
-		return false
-	}
-	defer agent.Close()
-	all, _ := agent.Members(ctx) // Without an agent it is not known.
+	all, _ := a.Client().Members(ctx) // Without an agent it is not known.
 	return slices.ContainsFunc(all.Members, func(m api.Member) bool { return m.Node == node && !m.Server })
 }
 
@@ -215,17 +205,12 @@ func handOverKey(ctx context.Context, a *cli.App, d setup.Dialogue, node string,
 
 // noteStored tells the agent that the owner has the key of this host, node, and reports whether that is news.
 func noteStored(ctx context.Context, a *cli.App, d setup.Dialogue, node string, key *age.X25519Identity) (changed bool, err error) {
-	agent, err := a.Client()
-	if err != nil {
-		return false, err
-	}
-	defer agent.Close()
-	all, _ := agent.Backups(ctx) // The note reports an agent that does not answer.
+	all, _ := a.Client().Backups(ctx) // The note reports an agent that does not answer.
 	if slices.ContainsFunc(all.Writers, func(w api.BackupWriter) bool { return w.Node == node && w.StoredKey == key.Recipient().String() }) {
 		d.Say("That is the key, and relevo knows that you have it. Nothing was changed.")
 		return false, nil
 	}
-	if err := job.Note(ctx, agent, a.Env("SUDO_USER"), api.BackupNote{StoredKey: key.Recipient().String()}); err != nil {
+	if err := job.Note(ctx, a.Client(), a.Env("SUDO_USER"), api.BackupNote{StoredKey: key.Recipient().String()}); err != nil {
 		return false, cli.AsRoot(err)
 	}
 	d.Say("That is the key. Backups on a disk that others can read are encrypted to it.\n" +

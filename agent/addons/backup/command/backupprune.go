@@ -33,14 +33,9 @@ func newBackupPruneCommand(a *cli.App) *cobra.Command {
 		if err != nil {
 			return cli.Result{}, err
 		}
-		agent, err := a.Client()
-		if err != nil {
-			return cli.Result{}, err
-		}
-		defer agent.Close()
 		progress := a.NewProgress()
 		defer progress.End()
-		w := job.Write{Agent: agent, Config: cfg, Folder: dir, By: a.Env("SUDO_USER"), Progress: progress}
+		w := job.Write{Agent: a.Client(), Config: cfg, Folder: dir, By: a.Env("SUDO_USER"), Progress: progress}
 		plan, err := w.Prune(cmd.Context(), func(plan job.PrunePlan) (bool, error) {
 			progress.End()
 			a.Show(func(p *cli.Printer) { showPrunePlan(p, plan) })

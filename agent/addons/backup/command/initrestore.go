@@ -49,11 +49,10 @@ func restoreInit(ctx context.Context, a *cli.App, f *setup.Init, file *job.File)
 	if err != nil || !started {
 		return err
 	}
-	c, err := a.Client()
-	if err != nil {
-		return err
+	c := a.Client()
+	if c.Err != nil {
+		return c.Err
 	}
-	defer c.Close()
 	file.Progress.Step("starting the agent and the control plane")
 	m, err := a.AwaitMaster(ctx, c, 2*time.Minute)
 	if err != nil {

@@ -54,11 +54,10 @@ func NewRestoreCommand(a *cli.App) *cobra.Command {
 			return cli.Result{}, err
 		}
 		defer progress.End()
-		agent, err := a.Client()
-		if err != nil {
-			return cli.Result{}, err
+		agent := a.Client()
+		if agent.Err != nil {
+			return cli.Result{}, agent.Err
 		}
-		defer agent.Close()
 		contents, err := file.Verify(ctx)
 		if err != nil {
 			return cli.Result{}, cli.AsRoot(err)

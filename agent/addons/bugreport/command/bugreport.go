@@ -76,15 +76,10 @@ func report(ctx context.Context, a *cli.App, directory string) error {
 
 // writeArchive writes a report to path, and returns the names of its files that are missing or incomplete.
 func writeArchive(ctx context.Context, a *cli.App, configPath, path string) (incomplete []string, err error) {
-	client, err := a.Client()
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
 	files := bugreport.Collect(ctx, bugreport.Sources{
 		Version:    a.Version(),
 		ConfigPath: configPath,
-		Agent:      client,
+		Agent:      a.Client(),
 		Root:       "/",
 		Doctor:     doctor.Examine,
 	})

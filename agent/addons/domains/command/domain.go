@@ -30,11 +30,8 @@ func NewDomainCommand(a *cli.App) *cobra.Command {
 		Args: cli.UnknownCommand,
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Domains, error) { return c.Domains(ctx) },
 		Show: func(p *cli.Printer, d api.Domains, _ []string) { showDomains(p, d) },
-		Code: func(d api.Domains) int {
-			if slices.ContainsFunc(d.Peerings, func(p api.Peering) bool { return p.State == api.PeeringSilent }) {
-				return cli.ExitDegraded
-			}
-			return cli.ExitOK
+		Degraded: func(d api.Domains) bool {
+			return slices.ContainsFunc(d.Peerings, func(p api.Peering) bool { return p.State == api.PeeringSilent })
 		},
 	}
 	cmd := list.Command(a)

@@ -176,12 +176,7 @@ func newJobStatusCommand(a *cli.App, command, what string) *cobra.Command {
 				p.Text("Unreachable, and may have a newer job: %s.", strings.Join(v.Failed, ", "))
 			}
 		},
-		Code: func(v api.Jobs) int {
-			if v.Job != nil && v.Job.State == api.JobFailed {
-				return cli.ExitDegraded
-			}
-			return cli.ExitOK
-		},
+		Degraded: func(v api.Jobs) bool { return v.Job != nil && v.Job.State == api.JobFailed },
 	}.Command(a)
 }
 

@@ -49,11 +49,7 @@ func newJobCommand(a *cli.App, cmd *cobra.Command) *jobCommand {
 
 func (j *jobCommand) run(cmd *cobra.Command, o api.Order) (cli.Result, error) {
 	ctx := cmd.Context()
-	c, err := j.Client()
-	if err != nil {
-		return cli.Result{}, err
-	}
-	defer c.Close()
+	c := j.Client()
 	o.By, o.DryRun = j.Env("SUDO_USER"), true
 	job, err := orderJob(ctx, c, o)
 	if err != nil {

@@ -29,11 +29,7 @@ func NewPoweroffCommand(a *cli.App) *cobra.Command {
 }
 
 func powerOff(cmd *cobra.Command, j *jobCommand) (cli.Result, error) {
-	c, err := j.Client()
-	if err != nil {
-		return cli.Result{}, err
-	}
-	defer c.Close()
+	c := j.Client()
 	req := api.Order{Verb: api.VerbPoweroff, By: j.Env("SUDO_USER"), DryRun: true}
 	if j.DryRun || !j.yes { // a UPS has no time for a plan that nobody reads
 		plan, err := orderJob(cmd.Context(), c, req)

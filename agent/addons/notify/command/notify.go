@@ -31,7 +31,9 @@ func NewNotifyCommand(a *cli.App) *cobra.Command {
 			return c.Notifications(ctx)
 		},
 		Show: func(p *cli.Printer, n api.Notifications, _ []string) { showNotifications(p, n) },
-		Code: func(n api.Notifications) int { return targetsCode(n.Targets) },
+		Degraded: func(n api.Notifications) bool {
+			return slices.ContainsFunc(n.Targets, func(t api.NotifyTarget) bool { return t.Error != "" })
+		},
 	}
 	cmd := list.Command(a)
 	list.Use = "list"
@@ -126,18 +128,11 @@ func orderNotify(ctx context.Context, a *cli.App, o api.Order) (cli.Result, erro
 		result := "accepted the test"
 		if t.Error != "" {
 			result = fmt.Sprintf("failed the test: %s. If its URL is wrong: `sudo relevo notify remove %s`", t.Error, t.ID)
+			a.Code = cli.ExitDegraded
 		}
 		fmt.Fprintln(a.Stdout, sanitize.Printable(fmt.Sprintf("%s (%s at %s) %s.", t.ID, t.Kind, t.Host, result)))
 	}
-	a.Code = targetsCode(done.Tested)
 	return outcome, nil
-}
-
-func targetsCode(targets []api.NotifyTarget) int {
-	if slices.ContainsFunc(targets, func(t api.NotifyTarget) bool { return t.Error != "" }) {
-		return cli.ExitDegraded
-	}
-	return cli.ExitOK
 }
 
 func showNotifications(p *cli.Printer, n api.Notifications) {

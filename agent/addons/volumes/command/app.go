@@ -25,7 +25,7 @@ func NewAppCommand(a *cli.App) *cobra.Command {
 			"open it, and how old the copy of its data is. With a name, show the details and\n" +
 			"settings of one. Exit code 3 means that an application is down.",
 		Ask: askApps, Show: showApps,
-		Code: appsExitCode,
+		Degraded: isAnyDown,
 	}.Command(a)
 	for _, o := range appOrders {
 		cmd.AddCommand(o.command(a, nil))
@@ -34,11 +34,8 @@ func NewAppCommand(a *cli.App) *cobra.Command {
 	return cmd
 }
 
-func appsExitCode(v api.Apps) int {
-	if v.Unknown != "" || slices.ContainsFunc(v.Apps, func(x api.App) bool { return x.State == api.AppDown || x.State == api.AppWaiting }) {
-		return cli.ExitDegraded
-	}
-	return cli.ExitOK
+func isAnyDown(v api.Apps) bool {
+	return v.Unknown != "" || slices.ContainsFunc(v.Apps, func(x api.App) bool { return x.State == api.AppDown || x.State == api.AppWaiting })
 }
 
 func askApps(ctx context.Context, c *api.Client, args []string) (api.Apps, error) {

@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -51,9 +52,7 @@ func (j *appCommand) addFromFlags(cmd *cobra.Command, spec *api.AppSpec) {
 			// The order is planned anew, for the board that has the data now.
 			spec.Backup.Bytes = 0
 			p.Digest = ""
-			if spec.On == "" {
-				spec.On = p.BackupBoard
-			}
+			spec.On = cmp.Or(spec.On, p.BackupBoard)
 			return nil
 		}, nil
 	}

@@ -23,17 +23,12 @@ func newAppCACommand(a *cli.App) *cobra.Command {
 			if a.Context != "" {
 				return errors.New("only a server prints the CA: type `sudo relevo app ca` there, or download it from the web UI")
 			}
-			c, err := a.Client()
-			if err != nil {
-				return err
-			}
-			defer c.Close()
 			// Only a voter can derive the CA, and it sends that with each certificate. So a key is signed, and discarded.
 			key, err := ecdh.P256().GenerateKey(rand.Reader)
 			if err != nil {
 				return err
 			}
-			signed, err := c.PageCertificate(cmd.Context(), api.PageKey{PublicKey: key.PublicKey().Bytes()})
+			signed, err := a.Client().PageCertificate(cmd.Context(), api.PageKey{PublicKey: key.PublicKey().Bytes()})
 			if err != nil {
 				return err
 			}

@@ -207,13 +207,12 @@ type appCommand struct {
 }
 
 // runApp begins nothing unless the plans for all records that the order names are possible.
-func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) (cli.Result, error) {
+func (j *appCommand) runApp(cmd *cobra.Command, o api.Order) (_ cli.Result, err error) {
 	ctx := cmd.Context()
-	c, err := j.Client()
-	if err != nil {
-		return cli.Result{}, err
+	c := j.Client()
+	if c.Err != nil {
+		return cli.Result{}, c.Err
 	}
-	defer c.Close()
 	orders := []api.Order{o}
 	if j.expand != nil {
 		if orders, err = j.expand(ctx, c, o); err != nil {

@@ -71,11 +71,7 @@ func addBackupGapFlag(cmd *cobra.Command, spec *api.AppSpec) {
 
 func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) (cli.Result, error) {
 	ctx := cmd.Context()
-	c, err := j.Client()
-	if err != nil {
-		return cli.Result{}, err
-	}
-	defer c.Close()
+	c := j.Client()
 	plan, err := orderProtection(ctx, c, order)
 	if err != nil {
 		return cli.Result{}, err
@@ -94,7 +90,7 @@ func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) (cli.Result
 			showProtection(p, plan)
 			showEdits(p, plan)
 		})
-		return cli.Result{Changed: changes, Details: plan}, j.NotBegun(titlesWith(plan, api.ProtectRefused))
+		return cli.Result{Changed: changes, Details: plan}, j.NotBegun(titlesOf(plan, isRefused))
 	}
 	if !j.ForScript() {
 		page := j.NewPrinter()
@@ -112,7 +108,7 @@ func (j *appCommand) runProtect(cmd *cobra.Command, order api.Order) (cli.Result
 	}
 	j.Show(func(p *cli.Printer) { showProtectionEnd(p, plan) })
 	result := cli.Result{Changed: true, Details: plan}
-	if refused := titlesWith(plan, api.ProtectRefused); len(refused) > 0 {
+	if refused := titlesOf(plan, isRefused); len(refused) > 0 {
 		return result, fmt.Errorf("could not protect %s: correct that, and type the command again", api.SomeOf(refused))
 	}
 	return result, nil
@@ -126,9 +122,11 @@ func orderProtection(ctx context.Context, c *api.Client, order api.Order) (*api.
 	return done.Protection, err
 }
 
-func titlesWith(plan *api.ProtectionPlan, action api.ProtectAction) (titles []string) {
+func isRefused(s api.ServicePlan) bool { return s.Action == api.ProtectRefused }
+
+func titlesOf(plan *api.ProtectionPlan, wanted func(api.ServicePlan) bool) (titles []string) {
 	for _, s := range plan.Services {
-		if s.Action == action {
+		if wanted(s) {
 			titles = append(titles, s.Title)
 		}
 	}

@@ -3,7 +3,6 @@ package command
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/agent/setup"
@@ -13,13 +12,8 @@ import (
 const patientWait = "5m"
 
 // mayFailOver returns the services of a plan whose owner has the choice of an automatic failover.
-func mayFailOver(plan *api.ProtectionPlan) (titles []string) {
-	for _, s := range plan.Services {
-		if s.MayFailOver {
-			titles = append(titles, s.Title)
-		}
-	}
-	return slices.Compact(titles)
+func mayFailOver(plan *api.ProtectionPlan) []string {
+	return titlesOf(plan, func(s api.ServicePlan) bool { return s.MayFailOver })
 }
 
 // askBeforeVolumeProtect asks the question of `workloads protect` for the orders of `volume protect`, as far as they

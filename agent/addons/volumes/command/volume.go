@@ -38,7 +38,7 @@ func NewVolumeCommand(a *cli.App) *cobra.Command {
 		Long: "List the PersistentVolumeClaims whose data is on one host, such as those of k3s's local-path:\n" +
 			"their host, their size, whether they are protected, and the age of the copy. Exit code 3 means\nthat the pods of a protected namespace do not run.",
 		Ask: askVolumes, Show: showVolumes,
-		Code: func(v api.Volumes) int { return appsExitCode(api.Apps{Apps: v.Namespaces}) },
+		Degraded: func(v api.Volumes) bool { return isAnyDown(api.Apps{Apps: v.Namespaces}) },
 	}.Command(a)
 	for _, o := range volumeOrders {
 		var keepServices bool

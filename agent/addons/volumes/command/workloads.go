@@ -23,11 +23,8 @@ func NewWorkloadsCommand(a *cli.App) *cobra.Command {
 			"if that host failed now. Exit code 3 means that one is down through a host's failure or a move,\nor that no master answers.",
 		Ask:  func(ctx context.Context, c *api.Client, _ []string) (api.Workloads, error) { return c.Workloads(ctx) },
 		Show: func(p *cli.Printer, v api.Workloads, _ []string) { showWorkloads(p, v) },
-		Code: func(v api.Workloads) int {
-			if v.Unknown != "" || slices.ContainsFunc(v.Workloads, api.WorkloadStatus.Alarming) {
-				return cli.ExitDegraded
-			}
-			return cli.ExitOK
+		Degraded: func(v api.Workloads) bool {
+			return v.Unknown != "" || slices.ContainsFunc(v.Workloads, api.WorkloadStatus.Alarming)
 		},
 	}.Command(a)
 	cmd.AddCommand(newProtectCommand(a), newAcceptLossCommand(a))

@@ -51,11 +51,7 @@ func newWebLoginCommand(a *cli.App) *cobra.Command {
 		if err != nil {
 			return cli.Result{}, err
 		}
-		c, err := a.Client()
-		if err != nil {
-			return cli.Result{}, err
-		}
-		defer c.Close()
+		c := a.Client()
 		p, err := c.Page(ctx)
 		if err != nil {
 			return cli.Result{}, err
