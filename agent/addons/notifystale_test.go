@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"relevo.dev/relevo/agent/addons/notify"
 	"relevo.dev/relevo/agent/addons/notify/alert"
 	"relevo.dev/relevo/agent/api"
 	"relevo.dev/relevo/test/testcluster"
@@ -59,6 +60,12 @@ func TestNotifyNothingStaleAfterRecovery(t *testing.T) {
 		n1, n2 := w.Host("n1"), w.Host("n2")
 		w.Host("v3").Crash()
 		o.pullCable(n1, true)
+		// A call that fails in any other way than by silence may have been refused, and n1 cannot ask whether it was.
+		port := n1.Agent.Cluster.Port
+		_ = port.PostJSON(t.Context(), "nobody", notify.PathSync, nil, nil)
+		if _, refused := port.Refusing(); !refused {
+			t.Fatal("n1 suspects no refusal")
+		}
 		// The cable returns at the worst moment: as n1 connects to the owner.
 		defer n1.DialBy(func(c net.Conn) net.Conn {
 			if c.RemoteAddr().String() == o.ip {

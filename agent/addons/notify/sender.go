@@ -232,7 +232,10 @@ func (m *Manager) sendUnlessOutdated(ctx context.Context, r recipient, n api.Not
 		return conn, err
 	}
 	err := client.Send(ctx, r.Target, n)
-	if held.Load() || err != nil && m.isOutdated(ctx, r, n, mayHaveReturned) { // another member must not relay it either
+	// Another member must not relay it either. Without one the attempt has simply failed: to count it as held would use
+	// up the time for which a message is held once it can leave.
+	mayBeRelayed := err != nil && len(m.peers(takesPart)) > 0
+	if held.Load() || mayBeRelayed && m.isOutdated(ctx, r, n, mayHaveReturned) {
 		return errHeld
 	}
 	return err
