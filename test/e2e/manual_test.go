@@ -172,5 +172,25 @@ func TestManualK3s(t *testing.T) {
 		n.must(t, "systemctl start --no-block relevo.service")
 	}
 	c.waitReady(3*time.Minute, "", 0)
+	c.run("an agent token", func(t *testing.T) { agentTokenTest(t, c) })
 	c.run("removal", func(t *testing.T) { k3sRemovalTest(t, c) })
+}
+
+// agentTokenTest follows "k3s's tokens" in docs/security.md.
+func agentTokenTest(t *testing.T, c *cluster) {
+	const secret = "only-for-the-agents"
+	master, standbys := c.lastOf(c.nodes...)
+	for _, n := range c.nodes {
+		n.must(t, "f=/etc/rancher/k3s/server.yaml; test $(stat -c %a $f) = 600; echo 'agent-token: "+secret+"' >>$f")
+	}
+	master.must(t, "systemctl restart k3s")
+	for _, n := range c.nodes {
+		n.must(t, "sed -i 's/^K3S_TOKEN=.*/K3S_TOKEN="+secret+"/' /etc/systemd/system/k3s-agent.service.env; timeout 180 systemctl try-restart k3s-agent")
+	}
+	c.waitNodesRenew(standbys, time.Now())
+	c.waitStandby(3*time.Minute, standbys[0].Name)
+	master.switchOver(t, standbys[0].Name)
+	c.waitK3sAgent(master) // It starts only if the new server takes the token.
+	c.waitNodesRenew(c.nodes, time.Now())
+	c.waitReady(3*time.Minute, "", 0)
 }
