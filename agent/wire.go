@@ -105,6 +105,7 @@ func (a *agent) wireMembership(notifier *events.Notifier) {
 		Events:     notifier,
 		Mastership: a.mastership,
 		Switcher:   a.switcher,
+		Guard:      a.synchronous,
 		Trust:      a.trust,
 	}))
 }

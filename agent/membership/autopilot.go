@@ -65,7 +65,7 @@ func (m *Manager) replacesLive(ctx context.Context, steps []quorum.Step, peers [
 
 // moveArbiter makes another voter the arbiter, because this host is the master as well. If both are
 // lost at once, a new arbiter is elected first, and then it waits for a whole lease. A voter that is
-// no candidate is preferred.
+// no candidate is preferred. A slow standby is passed over, because each renewal of the lease would wait for it.
 func (m *Manager) moveArbiter(ctx context.Context, servers []quorum.Server, since func(node string) time.Time) {
 	if m.cluster.IsUnreachable(m.node) { // the next arbiter could not call it; package reach decides
 		return
@@ -73,6 +73,9 @@ func (m *Manager) moveArbiter(ctx context.Context, servers []quorum.Server, sinc
 	// A removal is under way. raft would refuse it during a transfer, and its host must not get the role back.
 	if slices.ContainsFunc(servers, func(s quorum.Server) bool { return m.cluster.Port.Shunned(s.Node) }) {
 		return
+	}
+	if writes := m.guard.Writes(); writes != nil {
+		servers = slices.DeleteFunc(slices.Clone(servers), func(s quorum.Server) bool { return slices.Contains(writes.Slow, s.Node) })
 	}
 	best := ""
 	for _, sv := range servers {

@@ -33,6 +33,7 @@ import (
 	"relevo.dev/relevo/agent/events/timeline"
 	"relevo.dev/relevo/agent/failover/mastership"
 	"relevo.dev/relevo/agent/failover/switchover"
+	"relevo.dev/relevo/agent/failover/synchronous"
 	"relevo.dev/relevo/agent/host"
 	"relevo.dev/relevo/agent/membership/trust"
 	"relevo.dev/relevo/agent/util/wait"
@@ -51,6 +52,7 @@ type Manager struct {
 	events     *events.Notifier
 	mastership *mastership.Supervisor
 	switcher   *switchover.Switcher
+	guard      *synchronous.Guard
 	trust      *trust.Registrar
 
 	leaving    atomic.Bool             // this host leaves the cluster, or has left
@@ -79,13 +81,14 @@ type Config struct {
 	Events     *events.Notifier
 	Mastership *mastership.Supervisor
 	Switcher   *switchover.Switcher
+	Guard      *synchronous.Guard
 	Trust      *trust.Registrar
 }
 
 // New makes a Manager.
 func New(c Config) *Manager {
 	return &Manager{cluster: c.Cluster, node: c.Cluster.Config.Node, log: c.Cluster.Log, audit: c.Audit, host: c.Host, notify: c.Notify, timeline: c.Timeline,
-		events: c.Events, mastership: c.Mastership, switcher: c.Switcher, trust: c.Trust,
+		events: c.Events, mastership: c.Mastership, switcher: c.Switcher, guard: c.Guard, trust: c.Trust,
 		departure: departure{busy: make(chan struct{}, 1)}, departed: make(chan Removal, 1), tend: make(chan struct{}, 1)}
 }
 

@@ -260,3 +260,27 @@ func TestSlowStandbyIsNamed(t *testing.T) {
 		confirmedBy(n1, "n3")
 	})
 }
+
+// TestSlowStandbyDoesNotBecomeArbiter: the master hands that role to the quick one, whichever comes first in Raft's list.
+func TestSlowStandbyDoesNotBecomeArbiter(t *testing.T) {
+	t.Parallel()
+	for slow, quick := range map[string]string{"n2": "n3", "n3": "n2"} {
+		t.Run(slow, func(t *testing.T) {
+			testcluster.Run(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) {
+				w.StartReplicating()
+				n1 := w.Host("n1")
+				confirmedBy(n1, "n2", "n3")
+				w.Net.SetLatency(w.Host(slow).IP, 80*time.Millisecond)
+				for range 30 {
+					n1.Request()
+					time.Sleep(time.Second)
+				}
+				n1.BecomeArbiter()
+				w.Until(time.Minute, "the master hands the role on", func() bool { return n1.Arbiter() != "" && !n1.IsArbiter() })
+				if arbiter := n1.Arbiter(); arbiter != quick {
+					t.Errorf("%s is the arbiter, and the writes are %+v", arbiter, n1.MustStatus().Writes)
+				}
+			})
+		})
+	}
+}
