@@ -304,8 +304,8 @@ candidate:
 
   # A standby's replica of the master's datastore.
   replica:
-    # The master answers only when the standbys have the write, and it is on disk. Each answer waits
-    # for the slowest standby. false suits one on Wi-Fi, and accepts that its takeover, or its loss
+    # The master answers only when the standbys have the write, and it is on disk. An only standby
+    # sets the pace of each answer. false suits one on Wi-Fi, and accepts that its takeover, or its loss
     # as the master, loses the last writes.
     synchronous: true
     # How long new data waits in memory before it is written; longer spares the card. The data
