@@ -79,6 +79,9 @@ func (m *Manager) moveArbiter(ctx context.Context, servers []quorum.Server, sinc
 	}
 	best := ""
 	for _, sv := range servers {
+		if m.saidGoodbye(sv.Node) { // It could not remove itself.
+			continue
+		}
 		other, ok := m.cluster.Member(sv.Node)
 		if sv.Voter && ok && other.Status == gossip.Alive && !cluster.DiskFailed(other) && sv.Node != m.node && time.Since(since(sv.Node)) > 2*m.cluster.Config.LeaseTTL && m.cluster.Quorum.MayTransferTo(sv.Node) {
 			if best == "" || other.Tags[cluster.TagCandidate] == "" {

@@ -110,6 +110,7 @@ func (m *Manager) askForRemoval(ctx context.Context, o api.Order) bool {
 	t := time.NewTicker(removalRetry)
 	defer t.Stop()
 	for {
+		m.resignAsArbiter(ctx) // The master may have handed the role back before it heard the goodbye.
 		r, err := cluster.CallArbiter(ctx, m.cluster.Arbiter, PathGoodbye, GoodbyeRequest{Remove: true, By: o.By, Why: o.Why, RenamedTo: o.RenamedTo}, m.handleGoodbye)
 		if err == nil {
 			return r.Removed

@@ -81,13 +81,7 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 	}
 	m.switcher.HandOver(ctx, m.node+" leaves the cluster") // only with --force is there still a term to give back
 	warning := m.warnWithout(ctx, m.node)
-	if m.cluster.Quorum.IsLeader() {
-		if to := m.otherVoter(); to != "" {
-			if err := m.cluster.Quorum.TransferTo(ctx, to); err != nil {
-				m.log.Warn("this host leaves as the arbiter: another voter could not take over", "to", to, "err", err)
-			}
-		}
-	}
+	m.resignAsArbiter(ctx)
 	n, others := m.sayGoodbye(ctx)
 	heard = n > 0 || others == 0
 	if !heard && !o.Force {
@@ -118,6 +112,15 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 		d.Text = fmt.Sprintf("%s has left%s. It stays away, also after a restart, and another host may take its name; %s%s", m.node, votes, away.advice(), warning)
 	}
 	return d, heard, away, nil
+}
+
+// resignAsArbiter makes another voter the arbiter, if this host is it: the arbiter cannot remove itself.
+func (m *Manager) resignAsArbiter(ctx context.Context) {
+	if to := m.otherVoter(); to != "" && m.cluster.Quorum.IsLeader() {
+		if err := m.cluster.Quorum.TransferTo(ctx, to); err != nil {
+			m.log.Warn("this host leaves as the arbiter: another voter could not take over", "to", to, "err", err)
+		}
+	}
 }
 
 // othersHaveCAKey reports whether another server has the CA's key. Then this host, which leaves, may delete its own.

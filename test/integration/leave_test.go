@@ -2,6 +2,7 @@ package integration
 
 import (
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -236,5 +237,25 @@ func TestBackWithoutVote(t *testing.T) {
 		if s, err := back.Ask().Status(t.Context()); err != nil || s.Quorum.Voters != 3 || !s.Quorum.HaveQuorum {
 			t.Errorf("%+v, %v", s.Quorum, err)
 		}
+	})
+}
+
+// TestArbiterLeaves: the arbiter hands its role to the master, which hands it back before it has heard the goodbye.
+func TestArbiterLeaves(t *testing.T) {
+	testcluster.Founded(t, "n1 n2 n3", func(t *testing.T, w *testcluster.World) {
+		w.Steady("n1", 1)
+		w.Enrolled(3)
+		n1, gone := w.Host("n1"), w.Host("n2")
+		gone.BecomeArbiter()
+		w.Net.SetLatency(w.Host("n3").IP, 200*time.Millisecond) // so the goodbye takes a while
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() {
+			if d, err := gone.Order(api.Order{Verb: api.VerbLeave}); err != nil || !strings.Contains(d.Text, "another host may take its name") {
+				t.Errorf("it leaves with %q, %v", d.Text, err)
+			}
+		})
+		w.Until(time.Minute, "the master is the arbiter", n1.IsArbiter)
+		w.Check(n1.Agent.Cluster.Quorum.TransferTo(t.Context(), gone.Name))
 	})
 }
