@@ -85,10 +85,15 @@ func (l *adviceLab) incident(name string, play func(*homeOwner)) {
 		if len(o.typed) > maxCommands {
 			o.t.Errorf("it took %d commands: %q", len(o.typed), o.typed)
 		}
-		if count := len(o.messages()); count > maxMessages {
+		if count := len(slices.DeleteFunc(o.messages(), isAboutZigbeeStick)); count > maxMessages {
 			o.t.Errorf("it took %d messages", count)
 		}
 	})
+}
+
+// isAboutZigbeeStick recognizes a message of no incident: it comes some minutes after the protection, whatever happens then.
+func isAboutZigbeeStick(n api.Notification) bool {
+	return len(n.Problems) == 1 && n.Title == "[home] the service "+ownZigbee.String()+" would not fail over by itself"
 }
 
 func (o *homeOwner) report() {
