@@ -176,12 +176,13 @@ func TestManualK3s(t *testing.T) {
 	c.run("removal", func(t *testing.T) { k3sRemovalTest(t, c) })
 }
 
-// agentTokenTest follows "k3s's tokens" in docs/security.md.
+// agentTokenTest follows "k3s's tokens" in docs/security.md. The removal that follows shows that k3s still boots by itself.
 func agentTokenTest(t *testing.T, c *cluster) {
 	const secret = "only-for-the-agents"
 	master, standbys := c.lastOf(c.nodes...)
 	for _, n := range c.nodes {
 		n.must(t, "f=/etc/rancher/k3s/server.yaml; test $(stat -c %a $f) = 600; echo 'agent-token: "+secret+"' >>$f")
+		n.typeManual(t, manualLines(t, "security.md", "k3s's tokens"))
 	}
 	master.must(t, "systemctl restart k3s")
 	for _, n := range c.nodes {
