@@ -65,7 +65,7 @@ func (m *Manager) replacesLive(ctx context.Context, steps []quorum.Step, peers [
 
 // moveArbiter makes another voter the arbiter, because this host is the master as well. If both are
 // lost at once, a new arbiter is elected first, and then it waits for a whole lease. A voter that is
-// no candidate is preferred. A slow standby is passed over, because each renewal of the lease would wait for it.
+// no candidate is preferred.
 func (m *Manager) moveArbiter(ctx context.Context, servers []quorum.Server, since func(node string) time.Time) {
 	if m.cluster.IsUnreachable(m.node) { // the next arbiter could not call it; package reach decides
 		return
@@ -74,12 +74,14 @@ func (m *Manager) moveArbiter(ctx context.Context, servers []quorum.Server, sinc
 	if slices.ContainsFunc(servers, func(s quorum.Server) bool { return m.cluster.Port.Shunned(s.Node) }) {
 		return
 	}
+	var slow []string
 	if writes := m.guard.Writes(); writes != nil {
-		servers = slices.DeleteFunc(slices.Clone(servers), func(s quorum.Server) bool { return slices.Contains(writes.Slow, s.Node) })
+		slow = writes.Slow
 	}
 	best := ""
 	for _, sv := range servers {
-		if m.saidGoodbye(sv.Node) { // It could not remove itself.
+		// Each renewal of the lease would wait for a slow standby, and a host that leaves could not remove itself.
+		if slices.Contains(slow, sv.Node) || m.saidGoodbye(sv.Node) {
 			continue
 		}
 		other, ok := m.cluster.Member(sv.Node)

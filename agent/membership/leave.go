@@ -116,7 +116,10 @@ func (m *Manager) leave(ctx context.Context, o api.Order) (d api.Done, heard boo
 
 // resignAsArbiter makes another voter the arbiter, if this host is it: the arbiter cannot remove itself.
 func (m *Manager) resignAsArbiter(ctx context.Context) {
-	if to := m.otherVoter(); to != "" && m.cluster.Quorum.IsLeader() {
+	if !m.cluster.Quorum.IsLeader() {
+		return
+	}
+	if to := m.otherVoter(); to != "" {
 		if err := m.cluster.Quorum.TransferTo(ctx, to); err != nil {
 			m.log.Warn("this host leaves as the arbiter: another voter could not take over", "to", to, "err", err)
 		}
